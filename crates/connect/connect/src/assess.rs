@@ -25,12 +25,15 @@ pub async fn assess_connectors(
     mut plugins: Plugins,
     configurations: &[Properties],
 ) -> Result<Vec<Assessment>, WorkerError> {
-    crate::converters::registry::register(&mut plugins, true);
+    // The converters of a trial register no schema.
+    let is_trial = true;
+    crate::converters::registry::register(&mut plugins, is_trial);
     let catalog = Catalog::new(worker, plugins).await?;
     Ok(configurations.iter().map(|properties| catalog.assess(properties)).collect())
 }
 
 impl Catalog {
+    /// Sorts the problems of one configuration. No message contains its secrets.
     fn assess(&self, properties: &Properties) -> Assessment {
         let mut found = Assessment { unsupported: self.missing_classes(properties), ..Assessment::default() };
         match self.connector(properties) {
@@ -40,9 +43,11 @@ impl Catalog {
         // A config provider fills in a placeholder later, so its value cannot be judged.
         let is_resolved_later = |key: &str| properties.get(key).is_some_and(|value| ::config::has_variable(value));
         let Assessment { unsupported, invalid, warnings } = &mut found;
+        // A key whose class is unsupported is not listed again as invalid.
         invalid
             .retain(|error| !is_resolved_later(&error.key) && unsupported.iter().all(|other| other.key != error.key));
         let secrets = self.masker(properties).secrets(properties);
+        // Without all plug-ins, their keys would look unknown.
         if unsupported.is_empty() {
             *warnings = self.key_warnings_of(properties, &|message| secrets.scrub(message));
         }
@@ -52,6 +57,7 @@ impl Catalog {
         found
     }
 
+    /// Checks the keys of the connector and of its converters, transforms and predicates.
     fn assess_keys(&self, connector: &dyn Connector, properties: &Properties, found: &mut Assessment) {
         let direction = connector.connector_type();
         let keys = [common_keys(direction), connector.description().keys].concat();
@@ -59,6 +65,7 @@ impl Catalog {
         // The name may be in the URL of a request instead.
         properties.entry("name".to_owned()).or_insert_with(|| "check".to_owned());
         found.invalid = check_pipeline(&self.settings, &self.plugins, &*self.files, connector, &properties);
+        // These are the settings with which a task would start, and then fail at its first record.
         found.invalid.extend(first_record::check(&self.plugins, direction, &properties));
         let config = Config::parse(&keys, &properties).unwrap_or_else(|errors| {
             // The valid keys may still show something unsupported.
@@ -78,6 +85,7 @@ impl Catalog {
             ("value.converter".to_owned(), vec![PluginType::Converter]),
             ("header.converter".to_owned(), vec![PluginType::HeaderConverter]),
         ];
+        // The stages are the transforms and predicates that the configuration lists.
         keys.extend(stages(properties).into_iter().map(|(_, kind, prefix)| (format!("{prefix}.type"), vec![kind])));
         let missing = keys.into_iter().filter_map(|(key, kinds)| {
             let class = properties.get(&key).map(|class| class.trim()).filter(|class| !class.is_empty())?;

@@ -23,6 +23,7 @@ impl Plugins {
     /// Adds a subprocess connector for each `*.json` manifest in `directory`, which is the value of the worker's key
     /// `vltava.connector.manifests`. The directory must never come from a request: manifests name commands.
     pub async fn add_subprocess_connectors(&mut self, directory: &Path) -> Result<(), ConfigError> {
+        // Connectors are denied access to `code_paths`, because one that could write to them could run any command.
         self.code_paths.push(directory.to_owned());
         for connector in subprocess::load(directory).await? {
             self.code_paths.extend(connector.code_paths().await);

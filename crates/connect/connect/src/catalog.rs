@@ -22,15 +22,18 @@ pub(crate) struct Catalog {
     pub(crate) plugins: Arc<Plugins>,
     pub(crate) files: Arc<dyn FileAccess>,
     pub(crate) settings: TaskSettings,
+    /// The config providers, which fill in placeholders such as `${file:...}`.
     pub(crate) providers: Providers,
 }
 
 impl Catalog {
+    /// Adds the subprocess connectors to `plugins`, and sets up which files connectors and config providers may use.
     pub(crate) async fn new(config: &WorkerConfig, mut plugins: Plugins) -> Result<Catalog, WorkerError> {
         let properties = config.values.properties();
         if let Some(directory) = config.values.get(MANIFESTS_KEY).map(str::trim) {
             plugins.add_subprocess_connectors(Path::new(directory)).await.map_err(WorkerError::config)?;
         }
+        // A connector may name the operator's key files and logins, but no file that holds a plug-in's code.
         let files = AllowedFiles::new(properties, config.properties_file.as_deref(), &config.denied_paths)
             .with_key_files(&config.connector_key_files)
             .with_logins(&config.connector_logins)
@@ -64,6 +67,7 @@ impl Catalog {
     /// The keys of the converters, transforms and predicates that `config` names, each with the name of its group.
     pub(crate) fn stage_keys(&self, config: &Properties) -> Vec<(String, Key)> {
         let mut keys = Vec::new();
+        // A plug-in's keys get the prefix under which the connector configures it. An unknown class has no keys.
         let mut add = |group: &str, kind: PluginType, prefix: &str, class_key: &str| {
             let description = config.get(class_key).and_then(|class| self.plugins.description(kind, class).ok());
             for mut key in description.into_iter().flat_map(|description| description.keys.clone()) {
@@ -82,12 +86,14 @@ impl Catalog {
         keys
     }
 
+    /// What hides the secrets of `config`, including the passwords that its plug-ins declare.
     pub(crate) fn masker(&self, config: &Properties) -> Masker {
         let own = self.connector(config).map(|connector| connector.description().keys).unwrap_or_default();
         Masker::new(own.iter().chain(self.stage_keys(config).iter().map(|(_, key)| key)))
     }
 
     /// Replaces the placeholders. A failure is not fatal, because a missing file may appear.
+    /// The providers' values are added to `secrets`, so that later messages can be scrubbed of them.
     pub(crate) async fn resolve(&self, config: &Properties, secrets: &mut Secrets) -> Result<Properties> {
         self.providers.resolve(config, secrets).await.map_err(|errors| Error::failed(joined(errors)))
     }

@@ -3,6 +3,8 @@
 //! The error may quote a record, and more principals see a condition than a connector's status. So the cause copies no text
 //! from the error. It only lists the well-known phrases and Kafka error codes that occur in it.
 //! Advice and names are not searched, because they mention things that have not failed.
+//!
+//! A condition is a problem that the cluster shows to its operators, and its cause is the text that explains it.
 
 use vltava_client::ErrorCode;
 
@@ -63,6 +65,7 @@ fn symptoms(error: &str) -> String {
     let lower = error.to_ascii_lowercase();
     let is_advice = |clause: &str| clause.split_once(' ').is_some_and(|(verb, _)| IMPERATIVES.contains(&verb));
     let clauses = lower.split("; ").flat_map(|part| part.split(". ")).enumerate();
+    // The first clause always stays, because it states the failure even if it starts with such a word.
     let kept = clauses.filter(|(index, clause)| *index == 0 || !is_advice(clause));
     kept.map(|(_, clause)| clause).collect::<Vec<_>>().join("; ")
 }
@@ -72,6 +75,7 @@ fn mentions(text: &str, phrase: &str) -> bool {
     text.match_indices(phrase).any(|(start, _)| {
         let before = &text[..start];
         let after = &text[start + phrase.len()..];
+        // A dot continues a name only before a letter or a digit. Otherwise it ends a sentence.
         let continues = after.strip_prefix('.').is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
         !before.ends_with(['-', '_', '.']) && !after.starts_with(['-', '_']) && !continues
     })
@@ -83,9 +87,11 @@ pub(crate) fn summary(what: &str, error: &str) -> String {
     let symptoms = symptoms(error);
     let reasons = REASONS.iter().filter(|(phrase, _)| mentions(&symptoms, phrase));
     let mut found: Vec<&str> = reasons.map(|(_, reason)| *reason).collect();
+    // Phrases with the same meaning are adjacent in `REASONS`, so this removes their repeats.
     found.dedup();
     found.extend(PHRASES.iter().copied().filter(|phrase| mentions(&symptoms, phrase)));
 
+    // Kafka's error codes are searched in the original text, as whole words in upper case.
     let words: Vec<&str> = error
         .split(|character: char| !character.is_ascii_uppercase() && character != '_')
         .filter(|word| !word.is_empty())

@@ -18,6 +18,7 @@ pub(crate) fn from_file() -> Origin {
 }
 
 /// Creates, reconfigures or deletes a connector. A configuration that does not exist is empty.
+/// `origin` says who has requested the change. The result has only the keys that differ.
 pub(crate) fn of_config(
     origin: &Origin,
     catalog: &Catalog,
@@ -42,6 +43,7 @@ pub(crate) fn of_config(
 }
 
 /// Hides what is a secret for the plug-ins of either configuration.
+/// `other` is the configuration before or after `config`, whose plug-ins may declare further secrets.
 pub(crate) fn masked(catalog: &Catalog, config: &Properties, other: &Properties) -> Properties {
     let mut masked = catalog.masker(other).mask(&catalog.masker(config).mask(config));
     // Without the connector's class, any key may be a password.
@@ -65,6 +67,7 @@ pub(crate) fn of_target(origin: &Origin, name: &str, before: Option<TargetState>
     change
 }
 
+/// Records the connector's target state in `change`, unless it stays the same.
 pub(crate) fn set_target(change: &mut Change, before: Option<TargetState>, after: Option<TargetState>) {
     let text = |target| match target {
         TargetState::Started => "RUNNING".to_owned(),
@@ -89,11 +92,13 @@ pub(crate) fn of_offsets(
     for entry in entries(listed) {
         change.before.insert(text(&entry["partition"]), text(&entry["offset"]));
     }
+    // A reset shows all earlier offsets. A request shows only those of the partitions that it names.
     if let Some(request) = request {
         let mut listed = std::mem::take(&mut change.before);
         for entry in entries(request) {
             let partition = text(&entry["partition"]);
             change.before.extend(listed.remove_entry(&partition));
+            // A null offset removes the partition's offset.
             if !entry["offset"].is_null() {
                 change.after.insert(partition, text(&entry["offset"]));
             }

@@ -16,6 +16,7 @@ use crate::debezium::values::{optional, required, structure};
 /// The parts of the `source` field that change.
 #[derive(Default)]
 pub(super) struct Source {
+    /// The value of `source.snapshot`: `false` for a streamed change, or else the row's role in a snapshot.
     pub marker: &'static str,
     pub time_us: i64,
     pub server_id: u32,
@@ -27,25 +28,30 @@ pub(super) struct Source {
     pub query: Option<Text>,
     /// The position of the transaction's BEGIN.
     pub begin: u64,
-    /// It goes into a header.
+    /// How the event relates to a new read of its table, which is an incremental snapshot that replaces the rows of
+    /// copies. It goes into a header.
     pub part: Option<Part>,
 }
 
 impl Source {
+    /// The GTID, or on a server without GTIDs the position of the transaction's BEGIN.
     pub(super) fn transaction_id(&self) -> Value {
         self.gtid.clone().map_or_else(|| format!("file={},pos={}", self.file, self.begin).into(), Value::String)
     }
 }
 
+/// Appends records to `envelopes`, which holds the batch that is being built.
 pub(super) struct Events {
     pub envelopes: Envelopes,
     connector: &'static str,
     host: Arc<dyn TaskHost>,
+    /// The schemas of the key and the value of a schema change record.
     schema_change: [Schema; 2],
     table_change: Schema,
 }
 
 impl Events {
+    /// Builds Debezium's schemas. Values are filled in by position, so the order of the fields matters.
     pub(super) fn new(settings: &Settings, host: Arc<dyn TaskHost>) -> Result<Events> {
         let connector = settings.connector.name;
         let text = |name| optional(name, Type::String);
@@ -60,6 +66,7 @@ impl Events {
             text("query"),
         ];
         let source = envelopes::source_schema(connector, source);
+
         let table_change = schema_changes::schema();
         let value = vec![
             Field::new("source", source.clone()),
@@ -71,6 +78,7 @@ impl Events {
         ];
         let schema_change = [("Key", vec![required("databaseName", Type::String)]), ("Value", value)]
             .map(|(part, fields)| structure(&format!("io.debezium.connector.{connector}.SchemaChange{part}"), fields));
+
         Ok(Events {
             envelopes: Envelopes::new(&settings.config, connector, source)?,
             connector,
@@ -83,6 +91,7 @@ impl Events {
     /// A row of a snapshot (`r`), an insert (`c`) or a delete (`d`).
     pub(super) fn row(&mut self, op: &'static str, table: &Table, cells: &[Cell], source: &Source) -> Result<()> {
         let row = table.row(cells)?;
+        // The pair is the row before and after the change. Only a key update has a header of its own.
         self.push(
             op,
             table,
@@ -94,15 +103,18 @@ impl Events {
         Ok(())
     }
 
+    /// Appends an update. If the key has changed, it appends a delete of the old key and an insert of the new one.
     pub(super) fn update(&mut self, table: &Table, old: &[Cell], new: &[Cell], source: &Source) -> Result<()> {
         let key = table.key(new)?;
         let before = table.row(old)?;
         let after = table.row(new)?;
+        // If `skipped.operations` has `u`, a key update is not split, so that `push` skips it like any other update.
         if table.changes_key(old, new) && !self.envelopes.skips("u") {
             let old_key = table.key(old)?;
-            let [to, from] = envelopes::key_headers(&old_key, &key);
-            self.push("d", table, old_key, [before, Value::Null], source, to);
-            self.push("c", table, key, [Value::Null, after], source, from);
+            // The delete has the new key in a header, and the insert has the old key.
+            let [new_key_header, old_key_header] = envelopes::key_headers(&old_key, &key);
+            self.push("d", table, old_key, [before, Value::Null], source, new_key_header);
+            self.push("c", table, key, [Value::Null, after], source, old_key_header);
         } else if self.envelopes.skips_unchanged && before == after {
             self.skip(&table.id, source, "`skip.messages.without.change` leaves out the update");
         } else {
@@ -115,6 +127,7 @@ impl Events {
         self.push("t", table, Data::NULL, [Value::Null, Value::Null], source, None);
     }
 
+    /// Appends the record of one change, unless `skipped.operations` has its `op`.
     fn push(
         &mut self,
         op: &'static str,
@@ -127,18 +140,25 @@ impl Events {
         if self.envelopes.skips(op) {
             return self.skip(&table.id, source, "`skipped.operations` leaves out the change");
         }
+        // This counts the event in its transaction. The result is null without `provide.transaction.metadata`.
         let transaction = self.envelopes.count(&table.id, || source.transaction_id());
+        // A truncate (`t`) has no row, and gets no header for a read.
         let read = source.part.filter(|_| op != "t").map(envelopes::read_header);
         let source = self.source(source, table.database.clone(), table.name.clone().into());
+        // These headers let consumers follow renamed columns.
         let [ids, former_names] = table.column_headers.clone();
         let headers = [header, ids, former_names, read];
         self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], headers);
     }
 
+    /// Reports one skipped event to the worker, which counts and logs it.
     pub(super) fn skip(&self, what: &str, source: &Source, reason: &str) {
         self.host.skip_at(&format_args!("{what} at {}:{}", source.file, source.pos), 1, reason);
     }
 
+    /// Appends a DDL statement to the topic of schema changes, whose name is `topic.prefix`. A `name` without a table
+    /// stands for a database, and has no entry in `tableChanges`. `definition` is the table after the statement, if
+    /// known.
     pub(super) fn schema_change(
         &mut self,
         action: &str,
@@ -153,11 +173,15 @@ impl Events {
             table.map(|_| schema_changes::entry(&self.table_change, action, name, definition)),
         ));
         let source = self.source(source, database.into(), table.into());
+        // The null is `schemaName`, because MySQL has no schemas within a database.
         let value = vec![source, Value::Int64(now_us() / 1000), database.into(), Value::Null, ddl.into(), changes];
         let record = keyed(self.envelopes.prefix.clone(), &self.schema_change, database.into(), value);
+        // One partition keeps all statements in order.
         self.envelopes.records.push(Record { partition: Some(0), headers: self.envelopes.headers.clone(), ..record });
     }
 
+    /// The `source` field of a record, in the order of its schema. The null is `sequence`, which this connector does
+    /// not set.
     fn source(&self, source: &Source, database: Text, table: Value) -> Value {
         let values = vec![
             VERSION.into(),

@@ -34,10 +34,12 @@ fn origin_text((uuid, tag): &Origin) -> String {
 pub(super) struct GtidSet {
     /// Inclusive, in order, and with gaps between them.
     intervals: BTreeMap<Origin, Vec<(u64, u64)>>,
+    /// For each of MariaDB's replication domains, the server id and the sequence number of its last transaction.
     domains: BTreeMap<u32, (u32, u64)>,
 }
 
 impl GtidSet {
+    /// Parses the text of either server. Returns `None` if it is malformed.
     pub(super) fn parse(text: &str) -> Option<GtidSet> {
         let mut set = GtidSet::default();
         for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
@@ -47,6 +49,7 @@ impl GtidSet {
                 let (server, sequence) = rest.split_once('-')?;
                 let last = set.domains.entry(domain.parse().ok()?).or_default();
                 let sequence = sequence.parse().ok()?;
+                // The text can have a domain once for each server. The highest sequence number is its last transaction.
                 if sequence >= last.1 {
                     *last = (server.parse().ok()?, sequence);
                 }
@@ -63,6 +66,7 @@ impl GtidSet {
                         Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)?,
                     );
                 } else {
+                    // A tag has 1 to 32 characters, and applies to the intervals after it.
                     origin.1 = (1..=32).contains(&part.len()).then(|| part.to_ascii_lowercase())?;
                 }
             }
@@ -77,9 +81,11 @@ impl GtidSet {
         }
     }
 
+    /// Adds an inclusive interval, and merges the intervals that overlap or are adjacent.
     fn insert(&mut self, origin: &Origin, interval: (u64, u64)) {
         let list = self.intervals.entry(origin.clone()).or_default();
         list.insert(list.partition_point(|known| *known < interval), interval);
+        // Returning true removes `next`, after `previous` has been extended to cover it.
         list.dedup_by(|next, previous| {
             let touches = next.0 <= previous.1.saturating_add(1);
             previous.1 = if touches { previous.1.max(next.1) } else { previous.1 };
@@ -102,6 +108,7 @@ impl GtidSet {
         self.contains(&single)
     }
 
+    /// Whether this set has every transaction of `other`. In a MariaDB domain, an id implies all lower ones.
     pub(super) fn contains(&self, other: &GtidSet) -> bool {
         let covers = |(origin, list): (&Origin, &Vec<(u64, u64)>)| {
             let own = self.intervals.get(origin).map_or(&[][..], Vec::as_slice);
@@ -116,11 +123,14 @@ impl GtidSet {
         let count = self.intervals.len() as u64;
         let has_tags = self.intervals.keys().any(|(_, tag)| !tag.is_empty());
         let mut out = Vec::new();
+        // The format with tags has its marker, 1, in the lowest and the highest byte, and the count between them.
         out.put_u64_le(if has_tags { 1 << 56 | count << 8 | 1 } else { count });
         for ((uuid, tag), list) in &self.intervals {
             out.extend(uuid);
+            // A tag's length is a variable-length integer. Its one-byte form is the value shifted left by one bit.
             out.extend(has_tags.then_some((tag.len() as u8) << 1).into_iter().chain(tag.bytes()));
             out.put_u64_le(list.len() as u64);
+            // The protocol's intervals have an exclusive end.
             out.extend(
                 list.iter().flat_map(|(first, last)| [*first, last.saturating_add(1)]).flat_map(u64::to_le_bytes),
             );

@@ -5,6 +5,9 @@
 //!
 //! Each shape is the source offset of a partition of its own, written when it changes. The connector's offset has a
 //! checksum of all shapes and of its position, so a history that belongs to another position is never used.
+//!
+//! A shape has a table's column names, key, labels and character sets. A table map is the binlog event that describes
+//! a table before its rows. A stored name is a name as the server compares it, by `lower_case_table_names`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -33,15 +36,19 @@ const SHAPE_KEY: &str = "shape";
 
 #[derive(Default)]
 pub(super) struct History {
+    /// Whether the task keeps a history at all. It does not if the binlog has the names of columns.
     is_kept: bool,
     /// Whether each captured table that exists has an entry.
     is_complete: bool,
     /// By stored name.
     shapes: HashMap<Name, Shape>,
+    /// The XOR of the checksums of all shapes.
     checksum: u32,
+    /// The names whose shapes have changed since the last batch.
     unwritten: HashSet<Name>,
 }
 
+/// The source partition whose offset stores the shape of `name`.
 fn partition(name: &Name, config: &Config) -> SourcePartition {
     let table = json!([name.database, name.table]).to_string();
     SourcePartition::from_iter([
@@ -58,6 +65,7 @@ pub(super) fn table_of(given: &SourcePartition, config: &Config) -> Option<Name>
 
 impl History {
     /// `stored` is the offset at which the stream continues.
+    /// The history is empty unless the stored shapes match that offset's checksum.
     pub(super) async fn load(server: &Server, host: &dyn TaskHost, stored: Option<&SourceOffset>) -> Result<History> {
         let config = &server.settings.config;
         let expected = stored.and_then(|offset| offset.get(CHECKSUM_KEY));
@@ -72,21 +80,27 @@ impl History {
                 let offset = host.offset(&partition).await?.unwrap_or_default();
                 let shape =
                     offset.get(SHAPE_KEY).and_then(Value::as_str).and_then(|text| serde_json::from_str(text).ok());
+                // An unreadable offset gives a shape without columns, which stands for an unknown one.
                 history.set(&name, Some(shape.unwrap_or_default()));
             }
         }
 
         if let Some(offset) = stored.filter(|offset| expected == Some(&history.seal(offset))) {
+            // `set` has marked the loaded shapes as changed, but they are stored already.
             history.unwritten.clear();
+            // Other include or exclude lists can capture tables that have no entry yet.
             history.is_complete = !offset.contains_key(INCOMPLETE_KEY)
                 && offset.get(coverage::OFFSET_KEY).is_some_and(|lists| *lists == coverage::lists(config, "database"));
         } else {
+            // The shapes belong to another position. Their names stay in `unwritten`, so the next batch replaces or
+            // removes their offsets.
             history.shapes.clear();
             history.checksum = 0;
         }
         Ok(history)
     }
 
+    /// The checksum that ties the present shapes to the binlog position in `offset`.
     fn seal(&self, offset: &SourceOffset) -> Value {
         (self.checksum ^ checksum(&position_text(offset))).into()
     }
@@ -113,8 +127,10 @@ impl History {
         self.unwritten.drain().map(|name| (partition(&name, config), self.shapes.get(&name).map(written))).collect()
     }
 
+    /// Stores a shape, or with `None` removes the entry. The next batch writes the change.
     fn set(&mut self, name: &Name, shape: Option<Shape>) {
         if self.is_kept && self.shapes.get(name) != shape.as_ref() {
+            // XOR takes the old shape out of the checksum, and puts the new one in.
             for shape in self.shapes.remove(name).iter().chain(&shape) {
                 self.checksum ^= checksum(&format!("{name} {}", json!(shape)));
             }
@@ -123,6 +139,7 @@ impl History {
         }
     }
 
+    /// The shape of a table, unless it has no entry or an unknown shape.
     pub(super) fn known(&self, name: &Name) -> Option<Shape> {
         self.shapes.get(name).filter(|shape| !shape.columns.is_empty()).cloned()
     }
@@ -139,13 +156,17 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
     for (name, charset) in capture.catalog.databases().await? {
         found.push((name, Shape { charset: charset_of(&charset), ..Shape::default() }));
     }
+    // The stream also decodes the rows of the signal table, which need not be captured.
     for name in capture.catalog.tables().await?.into_iter().chain(server.settings.signal_table.clone()) {
         if let Some(definition) = capture.catalog.describe(&name).await? {
+            // If the catalog may have altered the ENUM or SET labels, the shape counts as unknown.
             found.push((name, check_labels(&definition).map(|()| Shape::of(&definition)).unwrap_or_default()));
         }
     }
 
     // DDL reaches the binlog before the catalog shows it, so this search must come last.
+    // The catalog shows a table with later DDL as it is now, and not as it was at `start`. Such a table gets an unknown
+    // shape, also if the catalog lacks it by now.
     let changed = ddl_since(capture, start).await?.0;
     let unknown =
         changed.keys().filter(|name| server.settings.reads(name)).map(|name| (name.clone(), Shape::default()));
@@ -175,9 +196,11 @@ pub(super) async fn apply(
 
     // `None` removes an entry, and a shape without columns is not known.
     let mut changes: Vec<(Name, Option<Shape>)> = Vec::new();
+    // CREATE with IF NOT EXISTS is in the binlog also if it had no effect.
     if ddl.action == Action::Create && parsed.is_conditional() && history.shapes.contains_key(name) {
         return Ok(());
     } else if name.table.is_empty() {
+        // The statement is about a database. If it drops or replaces that database, the tables go with it.
         let tables = history.shapes.keys().filter(|table| ddl.changes_rows && table.database == name.database);
         changes.extend(tables.map(|table| (table.clone(), None)));
         let shape = Shape { charset: parsed.charset().unwrap_or_default(), ..Shape::default() };
@@ -185,15 +208,18 @@ pub(super) async fn apply(
     } else if ddl.action == Action::Drop {
         changes.extend(ddl.names.iter().map(|name| (name.clone(), None)));
     } else if ddl.action == Action::Create {
+        // A table's default character set is that of its database. CREATE TABLE LIKE copies the shape of the original.
         let charset = history.shapes.get(&Name::new(&name.database, "")).map_or("", |shape| &shape.charset);
         let shape = parsed
             .like(database)
             .map_or_else(|| parsed.create(charset), |other| history.known(&server.stored_name(other)));
         // A table that is not captured can exist without an entry.
+        // So with IF NOT EXISTS, the statement may have had no effect on such a table, and its shape is unknown.
         let is_new = !parsed.is_conditional() || server.settings.reads(name);
         changes.push((name.clone(), Some(shape.filter(|_| is_new).unwrap_or_default())));
     } else if parsed.starts_with("RENAME") {
         for [from, to] in ddl.names.as_chunks::<2>().0 {
+            // An earlier pair of the same statement may have given the table this name, as in a swap.
             let shape = changes
                 .iter()
                 .rfind(|(changed, _)| changed == from)
@@ -205,6 +231,7 @@ pub(super) async fn apply(
         let is_logged_once = server.variable("binlog_alter_two_phase") != "ON";
         let shape =
             Some(history.known(name).filter(|_| is_logged_once).and_then(|old| parsed.alter(&old)).unwrap_or_default());
+        // A further name is the target of RENAME TO, or a table that a clause such as EXCHANGE PARTITION involves.
         match &ddl.names[1..] {
             [target] if parsed.renames_table() => changes.extend([(name.clone(), None), (target.clone(), shape)]),
             others => {
@@ -214,6 +241,7 @@ pub(super) async fn apply(
         }
     }
 
+    // Fill the unknown parts from the catalog where that is safe, and store the results.
     for (name, shape) in changes {
         let shape = match shape {
             Some(shape) if name.table.is_empty() => with_charset(capture, &name, shape, source, end).await?,
@@ -230,6 +258,7 @@ pub(super) async fn apply(
                 false => Some(shape),
             },
             // An online schema change later gives another table a captured name.
+            // So the known shapes of tables that are not captured are kept too, up to a limit.
             shape => shape.filter(|shape| !shape.columns.is_empty() && capture.history.shapes.len() < MAX_CACHED),
         };
         capture.history.set(&name, shape);
@@ -238,6 +267,7 @@ pub(super) async fn apply(
 }
 
 /// The entry of a database after DDL. The statement need not name the character set.
+/// It is `None` for a database that is not captured.
 async fn with_charset(
     capture: &mut Capture,
     name: &Name,
@@ -249,6 +279,7 @@ async fn with_charset(
         return Ok(None);
     } else if shape.charset.is_empty() && is_near_end(capture, source).await? {
         let current = capture.catalog.databases().await?.into_iter().find(|(database, _)| database == name);
+        // The catalog's character set holds for this position only if no later DDL has changed the database.
         if !ddl_since(capture, end).await?.0.contains_key(name) {
             shape.charset = current.map(|(_, charset)| charset_of(&charset)).unwrap_or_default();
         }
@@ -263,6 +294,8 @@ async fn is_near_end(capture: &mut Capture, source: &Source) -> Result<bool> {
 }
 
 /// Gives a table map the names that it lacks. `current` is the table's definition in the catalog.
+/// They come from the history, or from the catalog if no DDL has changed the table since this transaction. It fails if
+/// neither fits the table map's types.
 pub(super) async fn name_columns(
     capture: &mut Capture,
     map: &mut TableMap,
@@ -278,22 +311,27 @@ pub(super) async fn name_columns(
     let known = capture.history.known(&stored);
     let mut shape = known.clone().filter(|shape| map.fits(shape));
     if let Some(current) = current {
-        let now = Shape::of(current);
+        let catalog_shape = Shape::of(current);
+        // Whether to try the catalog's shape. If the history has one that fits, the search for later DDL is optional,
+        // and runs only if it is short. Otherwise the catalog is the only source, so doubtful labels are an error.
         let is_preferred = match &shape {
             Some(shape) => {
-                !shape.agrees_with(&now) && check_labels(current).is_ok() && is_near_end(capture, source).await?
+                !shape.agrees_with(&catalog_shape)
+                    && check_labels(current).is_ok()
+                    && is_near_end(capture, source).await?
             }
             None => check_labels(current).map(|()| true)?,
         };
         let start = Position::new(&source.file, source.begin);
-        if is_preferred && map.fits(&now) && !ddl_since(capture, &start).await?.0.contains_key(&stored) {
-            if known.is_some_and(|known| !known.agrees_with(&now)) {
+        if is_preferred && map.fits(&catalog_shape) && !ddl_since(capture, &start).await?.0.contains_key(&stored) {
+            // No logged DDL explains the difference, so copies of the table may have wrong rows.
+            if known.is_some_and(|known| !known.agrees_with(&catalog_shape)) {
                 let message = "the table's definition has changed without a statement in the binlog, so rows around that time \
                     can have wrong columns; take an incremental snapshot, and run SET GLOBAL binlog_row_metadata = FULL";
                 capture.report(name, Cause::new(Effect::Differs, name, "history", message)).await?;
             }
-            capture.history.set(&stored, Some(now.clone()));
-            shape = Some(now);
+            capture.history.set(&stored, Some(catalog_shape.clone()));
+            shape = Some(catalog_shape);
         }
     }
 

@@ -26,12 +26,14 @@ impl<'a> Input<'a> {
     /// A little-endian integer of 1 to 8 bytes.
     pub(super) fn integer(&mut self, width: usize, is_unsigned: bool) -> Option<i128> {
         let number = self.le(width)?;
+        // Shifting left and back as a signed number extends the sign to 64 bits.
         let shift = 64 - 8 * width;
         Some(if is_unsigned { number.into() } else { (((number << shift) as i64) >> shift).into() })
     }
 
     /// A length-encoded integer.
     pub(super) fn packed(&mut self) -> Option<usize> {
+        // The first byte is the value itself, or announces an integer of 2, 3 or 8 bytes.
         let number = match self.byte()? {
             0xfc => self.le(2)?,
             0xfd => self.le(3)?,
@@ -59,6 +61,7 @@ impl<'a> Input<'a> {
     }
 }
 
+/// Whether a bit is set, counting from the lowest bit of the first byte. Bits beyond the bitmap are unset.
 pub(super) fn bit(bitmap: &[u8], index: usize) -> bool {
     bitmap.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }

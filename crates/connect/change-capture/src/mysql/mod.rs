@@ -87,9 +87,11 @@ impl Connector for MySqlConnector {
             Ok(settings) => check_server(settings).await,
             Err(error) => return vec![error],
         };
+        // A validation error must name a key. That is the one in the message, or else the most likely one.
         let key = |error: &Error| match wire::code(error) {
             _ if error.message.contains(INITIAL_STATEMENTS) => INITIAL_STATEMENTS,
             _ if error.message.contains(INEXACT_MODE) => INEXACT_MODE,
+            // The server's error for denied access.
             Some(1045) => "database.password",
             _ => "database.hostname",
         };
@@ -104,29 +106,36 @@ impl Connector for MySqlConnector {
         true
     }
 
+    /// A task that streams acts on a restore or failover of the Kafka cluster itself.
     fn handles_lost_records(&self, config: &Config) -> bool {
         config.text("snapshot.mode") != "initial_only"
     }
 
+    /// Checks an offset that a user wants to write. `None` removes an offset, which is always allowed.
     fn check_offset(&self, config: &Config, given: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
         let (Some(offset), own) = (offset, partition(config)) else { return Ok(()) };
+        // The schema history has a partition for each table. Its checksum detects edits when the task starts.
         if history::table_of(given, config).is_some() {
             return Ok(());
         } else if *given != own {
             return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
         }
+        // The offset must have a valid binlog position, and a valid queue of incremental snapshots.
         offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
     }
 
+    /// Sends a signal, such as the request for an incremental snapshot, to the task through the database.
     async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
         let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
         signals::send(&Server::inspect(Settings::load(*self, context).await?).await?, &signal).await
     }
 
+    /// A signal table stores a signal until the task reads it. Without one, the sender waits for the task.
     fn signals_need_running_task(&self, config: &Config) -> bool {
         signal_table(config).is_none()
     }
 
+    /// Two readers of the binlog with the same replica id displace each other. `initial_only` does not use the id.
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
         let host = config.text("database.hostname").to_lowercase();
         let port = config.count("database.port");
@@ -140,6 +149,7 @@ impl Connector for MySqlConnector {
     }
 }
 
+/// The source partition of the connector's offset, as Debezium names it.
 fn partition(config: &Config) -> SourcePartition {
     SourcePartition::from_iter([("server".to_owned(), config.text("topic.prefix").into())])
 }
@@ -150,6 +160,8 @@ async fn check_server(settings: Settings) -> Result<()> {
     let mut catalog = Catalog::connect(&server).await?;
     let tables = catalog.tables().await?;
     let mut cascading = Vec::new();
+    // Only two checks of a table can fail the task. With `is_exact`, it rejects foreign keys whose cascades the binlog
+    // lacks. If the binlog lacks the names of columns, the catalog must show the ENUM and SET labels exactly.
     for name in tables.iter().filter(|_| server.settings.is_exact || server.needs_history()) {
         let definition = catalog.describe(name).await?.unwrap_or_default();
         if server.misses_cascades(&definition.ddl) {

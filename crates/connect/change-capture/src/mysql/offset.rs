@@ -29,7 +29,7 @@ impl Position {
         Position { file: file.into(), pos, file_id: None }
     }
 
-    /// A key for comparisons.
+    /// A key for comparisons: the number at the end of the file's name, and the position within the file.
     pub(super) fn order(&self) -> (u64, u64) {
         (self.file.rsplit_once('.').and_then(|(_, number)| number.parse().ok()).unwrap_or(0), self.pos)
     }
@@ -52,7 +52,9 @@ pub(super) struct Cursor {
     pub table: String,
     /// The definition of the key that `last` belongs to.
     pub order: String,
+    /// The key of the last row that was read from `table`.
     pub last: Option<RowKey>,
+    /// Whether `table` has been read to its end.
     pub is_complete: bool,
     /// A checksum of the lists that chose the tables. The snapshot starts again if they change.
     pub selection: u32,
@@ -87,12 +89,16 @@ pub(super) struct Offset {
 }
 
 impl Offset {
+    /// Parses an offset of this connector or of Debezium. A missing position or an invalid value is a fatal error.
     pub(super) fn read(stored: &SourceOffset) -> Result<Offset> {
+        // Parses a value from its text, so a number can also be a string. A missing or null value is `None`.
         fn field<T>(stored: &SourceOffset, key: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
             let Some(value) = stored.get(key).filter(|value| !value.is_null()) else { return Ok(None) };
             parse(value.as_str().unwrap_or(&value.to_string())).map(Some).ok_or_else(|| invalid(key))
         }
+
         let number = |key| field(stored, key, |text| text.parse::<u64>().ok());
+        // Debezium writes its snapshot flags as booleans or as strings, including the snapshot's kind.
         let is_true =
             |key: &str| stored.get(key).is_some_and(|value| *value == true || *value == "true" || *value == "INITIAL");
         let file = stored.get("file").and_then(Value::as_str).filter(|file| !file.is_empty());
@@ -101,6 +107,8 @@ impl Offset {
             pos: number("pos")?.ok_or_else(|| invalid("pos"))?,
             file_id: field(stored, FILE_ID, |text| serde_json::from_str(text).ok())?,
         };
+
+        // Debezium's offsets have no cursor, so its unfinished snapshot starts at the first table.
         let cursor = field(stored, PROGRESS, |text| serde_json::from_str(text).ok())?.unwrap_or_default();
         Ok(Offset {
             position,
@@ -116,6 +124,7 @@ impl Offset {
         })
     }
 
+    /// The offset to store. It leaves out the counters that are 0.
     pub(super) fn write(&self) -> SourceOffset {
         let Position { file, pos, file_id } = &self.position;
         let (event, row) = self.processed;
@@ -124,6 +133,7 @@ impl Offset {
         entries
             .extend(numbers.into_iter().filter(|(_, number)| *number != 0).map(|(key, number)| (key, json!(number))));
         entries.extend(self.gtids.as_ref().map(|gtids| ("gtids", json!(gtids.to_string()))));
+        // `partial` can be left from an earlier transaction. It counts only if rows of the present one are processed.
         let partial = self.partial.as_ref().filter(|_| row > 0);
         entries.extend(partial.map(|(gtid, sum)| (PARTIAL, json!(format!("{gtid} {sum}")))));
         // The values of an offset must be primitives.

@@ -25,11 +25,14 @@ pub(super) async fn watch(
     was_polled: Arc<AtomicBool>,
 ) {
     let settings = &server.settings;
+    // Each `failed` reports that the task is stalled, until the next `succeeded`.
     let mut keeping = settings.config.warnings().retrying("keep its position in the binlog");
     let remedy = if settings.starts_again_after_gap() { "The task will take a new snapshot" } else { NEW_SNAPSHOT };
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         // A capture that has ended has left its error in the channel.
+        // A full channel means that the capture, which reads the binlog, waits for the worker. The check runs only if
+        // the worker has taken no batch for a whole interval.
         let is_waiting = batches.upgrade().is_none_or(|sender| sender.capacity() == 0);
         if was_polled.swap(false, Ordering::Relaxed) || !is_waiting {
             keeping.succeeded();
@@ -46,11 +49,13 @@ pub(super) async fn watch(
 }
 
 /// Why a restarted task could not continue, however long it waited. It also updates the backlog in the status.
+/// It returns `None` if nothing is lost.
 async fn find_gap(server: &Server, host: &dyn TaskHost) -> Result<Option<Error>> {
     let Some(stored) = host.offset(&partition(&server.settings.config)).await? else { return Ok(None) };
     let mut offset = Offset::read(&stored)?;
     let mut wire = server.connect().await?;
     let end = server.end(&mut wire).await?;
     host.set_detail("binlog", json!({"position": offset.position.to_string(), "end": end.to_string()}));
+    // Only a fatal gap is permanent. With another kind, the server may still catch up.
     Ok(server.gap(&mut wire, &mut offset).await?.filter(|gap| gap.kind == ErrorKind::Fatal))
 }

@@ -35,30 +35,39 @@ pub(super) struct Layout {
     pub width: usize,
     /// The most bytes of a CHAR or VARCHAR.
     pub length: Option<usize>,
+    /// Whether it is a CHAR or a BINARY.
     pub is_fixed: bool,
+    /// Whether it has MariaDB's column compression.
     pub is_compressed: bool,
     pub collation: Option<usize>,
+    /// The members of an ENUM or SET, in the column's character set.
     pub labels: Vec<Bytes>,
     /// What separates the labels of a SET in its character set.
     pub comma: &'static [u8],
 }
 
 /// The rows of an event, and whether they have all of the table's `count` columns.
+/// `op` is `c`, `u` or `d` for an insert, an update or a delete.
 pub(super) fn images(event: &Event, op: &str, count: usize) -> Option<(Bytes, bool)> {
+    // The table id and the flags take 8 bytes.
     let mut input = Input(event.body.get(8..)?);
+    // Version 2 of the row events has extra data, whose length includes its own 2 bytes.
     if matches!(event.code, 30..=32 | 39 | 169..=171) {
         let extra = input.le(2)?.checked_sub(2)?;
         input.take(extra as usize)?;
     }
     let mut is_full = input.packed()? == count;
+    // A bitmap lists the columns that the rows have. An update has one for its old rows and one for its new rows.
     for _ in 0..if op == "u" { 2 } else { 1 } {
         let present = input.take(count.div_ceil(8))?;
         is_full &= (0..count).all(|index| bit(present, index));
     }
+    // `tail` decompresses the rows if MariaDB has compressed them.
     Some((event.tail(input)?, is_full))
 }
 
 /// Reads one row from `input`, which is a part of `buffer`.
+/// Returns `None` if the row is corrupt.
 pub(super) fn read(layouts: &[Layout], input: &mut Input<'_>, buffer: &Bytes, cells: &mut Vec<Cell>) -> Option<()> {
     let nulls = input.take(layouts.len().div_ceil(8))?;
     cells.clear();
@@ -74,6 +83,7 @@ impl Layout {
         self.sql == SqlType::Binary && self.is_fixed && matches!(self.length, Some(4 | 16))
     }
 
+    /// Decodes one value that is not null from its format in the binlog.
     fn read(&self, input: &mut Input<'_>, buffer: &Bytes) -> Option<Cell> {
         Some(match self.sql {
             SqlType::Integer { width, is_unsigned } => Cell::Integer(input.integer(width, is_unsigned)?),
@@ -81,15 +91,18 @@ impl Layout {
             SqlType::Double => Cell::Float(f64::from_bits(input.le(8)?)),
             SqlType::Decimal { precision, scale } => Cell::Decimal(decimal(input, precision, scale)?),
             SqlType::Bit(bits) => Cell::Integer(input.be(bits.div_ceil(8))?.into()),
+            // The byte counts the years since 1900, and 0 is the year 0000.
             SqlType::Year => {
                 Cell::Integer(input.byte().map(|year| if year == 0 { 0 } else { 1900 + i128::from(year) })?)
             }
+            // From the lowest bit on: 5 bits for the day, 4 for the month, and the year.
             SqlType::Date => {
                 let packed = input.le(3)? as i64;
                 Cell::DateTime(Date { year: packed >> 9, month: packed >> 5 & 15, day: packed & 31 }, 0)
             }
             SqlType::Time(digits) => {
                 // The time and its fraction are one biased number.
+                // Each byte of the fraction holds two decimal digits, so three bytes are microseconds.
                 let width = digits.div_ceil(2);
                 let packed = input.be(3 + width)? as i64 - (0x80_0000 << (8 * width));
                 let whole = packed.abs() >> (8 * width);
@@ -97,9 +110,11 @@ impl Layout {
                 Cell::Time(packed.signum() * (clock(whole) + fraction * 100_i64.pow(3 - width as u32)))
             }
             SqlType::DateTime(digits) => {
+                // The mask removes the sign bit, which is always set.
                 let (date, us) = date_time(input.be(5)? as i64 & 0x7f_ffff_ffff);
                 Cell::DateTime(date, us + fraction(input, digits)?)
             }
+            // A TIMESTAMP has the seconds since 1970 in UTC. The value 0 stands for the date 0000-00-00.
             SqlType::Timestamp(digits) => match (input.be(4)? as i64, fraction(input, digits)?) {
                 (0, 0) => Cell::DateTime(ZERO_DATE, 0),
                 (seconds, us) => {
@@ -124,11 +139,15 @@ impl Layout {
         })
     }
 
+    /// The value of a string or binary column. It shares `buffer`, unless it needs decompression or padding.
     fn string(&self, stored: &[u8], buffer: &Bytes) -> Option<Bytes> {
         match (stored, self.length) {
+            // A compressed column starts with a header byte, which is 0 if this value is not compressed.
             ([0, plain @ ..], _) if self.is_compressed => Some(buffer.slice_ref(plain)),
             ([header, rest @ ..], _) if self.is_compressed => {
                 let mut rest = Input(rest);
+                // The header's low 3 bits are the width of the original length. The next bit marks deflate without
+                // zlib's wrapper.
                 let size = rest.be((header & 7).into())?;
                 if header & 8 == 0 {
                     inflate(size, ZlibDecoder::new(rest.0))
@@ -145,6 +164,7 @@ impl Layout {
     }
 }
 
+/// Reads a fraction of a second as microseconds. Each byte holds two of the column's `digits`.
 fn fraction(input: &mut Input<'_>, digits: usize) -> Option<i64> {
     let width = digits.div_ceil(2);
     Some(input.be(width)? as i64 * 100_i64.pow(3 - width as u32))
@@ -155,6 +175,8 @@ pub(super) fn clock(packed: i64) -> i64 {
     ((packed >> 12) * 3600 + (packed >> 6 & 63) * 60 + (packed & 63)) * SECOND_US
 }
 
+/// Unpacks a date and the microseconds of its day. From the lowest bit on, `packed` has 17 bits for the time, 5 for the
+/// day, and then `year * 13 + month`.
 pub(super) fn date_time(packed: i64) -> (Date, i64) {
     (Date { year: (packed >> 22) / 13, month: (packed >> 22) % 13, day: packed >> 17 & 31 }, clock(packed & 0x1_ffff))
 }
@@ -174,11 +196,15 @@ pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> 
     let whole = precision.checked_sub(scale)?;
     let is_negative = *input.0.first()? < 0x80;
 
+    // The digits in each group. The first and the last group have what is left over, and can be empty.
     let groups = [whole % 9].into_iter().chain(std::iter::repeat_n(9, whole / 9 + scale / 9)).chain([scale % 9]);
     let mut small = 0_i128;
     let mut large = String::new();
+    // A decimal that may be too large for the integer arithmetic is built as text.
     let is_large = precision > 36;
     for (index, digits) in groups.filter(|digits| *digits > 0).enumerate() {
+        // A group takes one byte for two digits, and 4 bytes for nine. The mask removes the sign bit of the first
+        // group.
         let width = digits.div_ceil(2).min(4);
         let mask = (1 << (8 * width - usize::from(index == 0))) - 1;
         let group = input.be(width).map(|group| if is_negative { !group } else { group })? & mask;

@@ -17,6 +17,7 @@ use crate::debezium::values::{data, optional, required, structure};
 pub(super) const MAX_LOOKAHEAD_BYTES: u64 = 4 << 20;
 
 /// Writes the statements that create the tables of a snapshot.
+/// As in Debezium, they first drop the tables and the databases, although nothing is run on the server.
 pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
     if !capture.settings.config.flag("include.schema.changes") {
         return Ok(());
@@ -24,11 +25,13 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
 
     let [charset, collation] = capture.catalog.wire.row("SELECT @@character_set_server, @@collation_server").await?;
     let setting = format!("SET character_set_server={charset}, collation_server={collation}");
+    // An empty name stands for the whole server, and a name without a table for a database.
     write(capture, &Name::default(), None, &setting).await?;
     for name in tables {
         write(capture, name, None, &format!("DROP TABLE IF EXISTS {}", name.sql())).await?;
     }
 
+    // `tables` is sorted by name, so the tables of a database are adjacent.
     for group in tables.chunk_by(|first, second| first.database == second.database) {
         let database = Name::new(&group[0].database, "");
         let quoted = identifier(&group[0].database);
@@ -49,14 +52,18 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
     capture.flush().await
 }
 
+/// Appends one statement of a snapshot, and sends the batch if it is full. `created` is the table of a CREATE TABLE.
 async fn write(capture: &mut Capture, name: &Name, created: Option<&Definition>, ddl: &str) -> Result<()> {
+    // `true` is the value of `source.snapshot`.
     let source = capture.snapshot_source("true");
+    // The action appears only in the entry of a table, and a table's only other statement here is its DROP.
     capture.events.schema_change(created.map_or("DROP", |_| "CREATE"), name, created, ddl, &source);
     capture.batch_bytes += ddl.len();
     if capture.is_full() { capture.flush().await } else { Ok(()) }
 }
 
 /// The table as the DDL at `source` has left it. That is its current definition, unless later DDL may have changed it.
+/// The result is `None` in that case, if the table is gone, and if too much of the binlog would have to be searched.
 pub(super) async fn definition_after(
     capture: &mut Capture,
     name: &Name,
@@ -67,6 +74,8 @@ pub(super) async fn definition_after(
     if definition.is_none() || end.file != source.file || end.pos > source.pos + MAX_LOOKAHEAD_BYTES {
         return Ok(None);
     }
+
+    // The replica id 0 does not displace the task's own stream. Without GTIDs, the read starts at the position.
     let mut binlog = Binlog::open(&capture.server, 0, &Position::new(&source.file, source.begin), None).await?;
     while binlog.position.order() < end.order() {
         let event = Some(binlog.next().await?).filter(|event| event.kind == Kind::Query && event.pos > source.pos);
@@ -81,8 +90,10 @@ pub(super) async fn definition_after(
 }
 
 /// An entry of `tableChanges`, which has this [`schema`].
+/// Its `table` is null without a `definition`.
 pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Option<&Definition>) -> Value {
     let table = definition.and_then(|Definition { columns, key, collation, .. }| {
+        // These are the schemas of the entry's `table`, and of an item in that table's `columns`.
         let table = &schema.fields().last()?.schema;
         let Type::Array(item) = &table.fields().get(2)?.schema.kind else { return None };
         let key = key.iter().map(|index| columns[*index].name.as_str().into()).collect();
@@ -91,20 +102,25 @@ pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Opti
             .zip(1..)
             .map(|(definition, position)| data(item, column(definition, position)).value)
             .collect();
+        // The null is the table's comment.
         Some(data(table, vec![charset(collation), Value::Array(key), Value::Array(columns), Value::Null]).value)
     });
     data(schema, vec![action.into(), format!(r#""{}"."{}""#, name.database, name.table).into(), table.into()]).value
 }
 
+/// The character set with which a collation's name starts, or null if there is none.
 fn charset(collation: &str) -> Value {
     collation.split_once('_').map(|parts| parts.0).into()
 }
 
+/// The values of a column's struct, in the order of `Column` in `schema`. `position` counts from 1. The nulls are
+/// `nativeType` and `comment`. The type's name is also its `typeExpression`, and `generated` repeats `autoIncremented`.
 fn column(column: &Column, position: i32) -> Vec<Value> {
     let SourceType { name, length, scale } = SourceType::of(column);
     let name = Value::from(name);
     let base = column.declared.split('(').next().unwrap_or_default();
     let labels = column.labels.iter().map(|label| format!("'{}'", label.replace('\'', "''")).into());
+    // The catalog shows the default of a BIT as `b'101'`, and the record has only the digits.
     let is_bit = matches!(column.sql, SqlType::Bit(_));
     vec![
         column.name.as_str().into(),
@@ -126,21 +142,26 @@ fn column(column: &Column, position: i32) -> Vec<Value> {
 }
 
 /// The constant in `java.sql.Types`.
+/// `name` is the declared type without its arguments.
 fn jdbc_type(sql: SqlType, name: &str) -> i32 {
     match (sql, name) {
+        // BIT, TINYINT, SMALLINT, BIGINT and INTEGER.
         (SqlType::Bit(_), _) => -7,
         (SqlType::Integer { width: 1, .. }, _) => -6,
         (SqlType::Integer { width: 2, .. }, _) => 5,
         (SqlType::Integer { width: 8, .. }, _) => -5,
         (SqlType::Integer { .. } | SqlType::Year, _) => 4,
+        // DECIMAL, FLOAT and DOUBLE.
         (SqlType::Decimal { .. }, _) => 3,
         (SqlType::Float, _) => 6,
         (SqlType::Double, _) => 8,
+        // CHAR, VARCHAR, BINARY, VARBINARY and BLOB.
         (_, "char" | "enum" | "set") => 1,
         (SqlType::Text, _) => 12,
         (_, "binary") => -2,
         (_, "varbinary") => -3,
         (SqlType::Binary, _) => 2004,
+        // DATE, TIME, TIMESTAMP, TIMESTAMP_WITH_TIMEZONE and OTHER.
         (_, "date") => 91,
         (_, "time") => 92,
         (_, "datetime") => 93,
@@ -149,6 +170,7 @@ fn jdbc_type(sql: SqlType, name: &str) -> i32 {
     }
 }
 
+/// Debezium's schema for an entry of `tableChanges`.
 pub(super) fn schema() -> Schema {
     let named = |name: &str, fields| structure(&format!("io.debezium.connector.schema.{name}"), fields);
     let text = |name| optional(name, Type::String);

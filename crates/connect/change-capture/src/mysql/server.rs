@@ -29,23 +29,28 @@ pub(super) struct Server {
     pub is_mariadb: bool,
     pub has_gtids: bool,
     variables: HashMap<String, String>,
+    /// The statement that shows the end of the binlog. Its name depends on the server's version.
     status_query: &'static str,
     /// The weight of each character in the collation of names.
     weights: Vec<[u8; 2]>,
 }
 
 impl Server {
+    /// Connects once to read the server's variables, and how it compares names.
     pub(super) async fn inspect(settings: Settings) -> Result<Arc<Server>> {
         let mut wire = settings.endpoint.connect(Purpose::Sql).await?;
         let sql = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'binlog%' OR variable_name IN ('version', 'hostname',
             'server_id', 'server_uuid', 'log_bin', 'gtid_mode', 'lower_case_table_names', 'log_slave_updates', 'log_replica_updates',
             'performance_schema', 'innodb_native_foreign_keys') OR variable_name LIKE 'show_gipk%'";
         let variables = wire.rows(sql).await?.into_iter().map(|[name, value]| (name, value)).collect();
+        // Error 1064 is a syntax error, so the server knows only the statement's older name.
         let is_old = wire.query("SHOW BINARY LOG STATUS").await.is_err_and(|error| code(&error) == Some(1064));
         let status_query = if is_old { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
+        // `savepoint_name` needs these weights, which have two bytes for each character.
         let letters = literal(&String::from_iter('\0'..END_OF_ACCENTS));
         let [weights] = wire.row(&format!("SELECT HEX(WEIGHT_STRING({letters} COLLATE utf8mb4_general_ci))")).await?;
         let weights = unhex(&weights).ok_or_else(|| malformed("a collation"))?.as_chunks().0.to_vec();
+
         let mut server = Server {
             settings: Arc::new(settings),
             is_mariadb: false,
@@ -73,6 +78,7 @@ impl Server {
     }
 
     /// The name of a savepoint without case and accents, as the server compares it.
+    /// Characters with the same weight are equal. Beyond the known weights, only the case is folded.
     pub(super) fn savepoint_name(&self, name: &str) -> String {
         let fold = |letter: char| match self.weights.get(letter as usize) {
             Some(weight) => char::from_u32(u16::from_be_bytes(*weight).into()),
@@ -82,10 +88,13 @@ impl Server {
     }
 
     /// Whether the binlog lacks the names of columns.
+    /// The task then keeps a schema history, from which it takes them.
     pub(super) fn needs_history(&self) -> bool {
         self.settings.streams() && self.variable("binlog_row_metadata") != "FULL"
     }
 
+    /// Whether this DDL has a foreign key whose CASCADE or SET NULL changes rows without events. InnoDB's native
+    /// foreign keys do that, and only MySQL 9.6 and later can turn them off.
     pub(super) fn misses_cascades(&self, ddl: &str) -> bool {
         self.settings.streams() && self.variable("innodb_native_foreign_keys") != "OFF" && has_cascade(ddl)
     }
@@ -94,6 +103,7 @@ impl Server {
         if self.misses_cascades(ddl) { self.report_cascades(name) } else { Ok(()) }
     }
 
+    /// Fails or warns, as `inexact.copy.handling.mode` says.
     pub(super) fn report_cascades(&self, tables: impl std::fmt::Display) -> Result<()> {
         let message = "the binlog lacks the changes that CASCADE and SET NULL make, so copies keep the old rows; \
             give copies the same foreign key, or change these rows with statements";
@@ -112,6 +122,7 @@ impl Server {
         {
             return Err(Error::failed("`database.hostname` now leads to another server; it must not balance the load"));
         }
+        // A global time limit would end the query of a long snapshot.
         wire.query(if self.is_mariadb { "SET max_statement_time = 0" } else { "SET max_execution_time = 0" }).await?;
         // The binlog has a generated primary key even if the catalog hides it.
         if !self.variable(SHOW_GENERATED_KEYS).is_empty() {
@@ -132,6 +143,7 @@ impl Server {
 
         let mut remedies = Vec::new();
         let wire = &mut catalog.wire;
+        // MariaDB has no SET PERSIST, so the setting would not survive a restart.
         let (scope, rest) =
             if self.is_mariadb { ("GLOBAL", " and add it to the option file") } else { ("PERSIST", "") };
         for (name, value) in REQUIRED.into_iter().filter(|(name, value)| self.variable(name) != *value) {
@@ -141,6 +153,8 @@ impl Server {
             remedies.push("choose a `database.server.id` other than the server's own".to_owned());
         }
 
+        // This query has rows if the server is a replica. By itself, a replica need not log the changes that it
+        // receives.
         let sources = match self.is_mariadb {
             true => "SHOW GLOBAL STATUS WHERE variable_name = 'Slaves_running' AND value > 0",
             false => "SHOW REPLICA STATUS",
@@ -151,6 +165,8 @@ impl Server {
             remedies.push("add `log_slave_updates` to this replica's option file, and restart it".to_owned());
         }
 
+        // `if_available` gives `None` if the user lacks the privilege. The status has the file, the position, and the
+        // databases in `binlog_do_db` and `binlog_ignore_db`.
         let status = if_available(wire.row(self.status_query).await)?;
         if let Some([_, _, only, ignored]) = &status {
             let lists = |list: &str, name: &Name| list.split(',').any(|database| database == name.database);
@@ -160,6 +176,7 @@ impl Server {
                 lost.map(|table| format!("change `binlog_do_db` or `binlog_ignore_db`, which leave out {table}")),
             );
         }
+        // The status needs REPLICATION CLIENT. `identify` opens the current file, which tests REPLICATION SLAVE.
         if status.is_none() || if_available(self.identify(status.as_ref().map_or("", |row| &row[0])).await)?.is_none() {
             let [account] = wire.row("SELECT REPLACE(QUOTE(CURRENT_USER()), '@', '''@''')").await?;
             remedies.push(format!("run GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {account}"));
@@ -179,8 +196,10 @@ impl Server {
     }
 
     /// MariaDB has the GTIDs of any position. For MySQL, they are those that are visible now.
+    /// Returns the offset for `position`, with these GTIDs if the server has any.
     pub(super) async fn offset_at(&self, wire: &mut Wire, position: Position) -> Result<Offset> {
         let expression = match self.is_mariadb {
+            // The `?` fails to parse, so a position that the server does not know is an error.
             true => format!("IFNULL(BINLOG_GTID_POS({}, {}), '?')", literal(&position.file), position.pos),
             false => "@@global.gtid_executed".to_owned(),
         };
@@ -194,12 +213,16 @@ impl Server {
         Ok(files.iter().map(|[file, size]| Position::new(file, size.parse().unwrap_or(0))).collect())
     }
 
-    /// See [`Position::file_id`].
+    /// The id of the server that created a binlog file, and the time. They distinguish files with the same name.
     pub(super) async fn identify(&self, file: &str) -> Result<Option<(u32, u32)>> {
+        // The replica id 0 does not displace the task's own stream. The file's first event has both values.
         Ok(Binlog::open(self, 0, &Position::new(file, FIRST_POSITION), None).await?.position.file_id)
     }
 
     /// Why the server cannot send exactly the changes after `offset`. The error is fatal unless waiting may help.
+    /// `None` means that the stream can continue.
+    /// It adjusts the GTIDs of `offset`: it removes them if the server has none, and adds the purged ones of excluded
+    /// sources.
     pub(super) async fn gap(&self, wire: &mut Wire, offset: &mut Offset) -> Result<Option<Error>> {
         let lost = |reason: String| Ok(Some(Error::fatal(reason)));
         let stored = &offset.position;
@@ -208,6 +231,8 @@ impl Server {
         let id = if end.is_some() { self.identify(&stored.file).await? } else { None };
         offset.gtids = offset.gtids.take().filter(|_| self.has_gtids);
 
+        // The file with the stored name is another one. That is harmless only after a failover, which GTIDs and another
+        // server id allow.
         if let (Some(old), Some(new)) = (stored.file_id, id)
             && old != new
             && (offset.gtids.is_none() || old.0 == new.0)
@@ -220,10 +245,12 @@ impl Server {
         let Some(own) = &mut offset.gtids else {
             return if is_missing { lost(format!("the binlog at {stored} has been purged")) } else { Ok(None) };
         };
+        // The file is the same, but it ends before the stored position.
         if is_missing && id.is_some() && id == stored.file_id {
             return lost(format!("the server has lost its binlog before {stored} in a crash; set sync_binlog = 1"));
         }
 
+        // The server must have every captured transaction, including one that is captured in part.
         let executed =
             gtids(wire, if self.is_mariadb { "@@gtid_binlog_state" } else { "@@global.gtid_executed" }).await?;
         let partial = offset.partial.as_ref().and_then(|(gtid, _)| GtidSet::parse(gtid));
@@ -240,6 +267,7 @@ impl Server {
         // restore it does not, and their ids now belong to other transactions.
         let is_own_file = stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id"));
         if let Some(oldest) = files.first().filter(|_| is_own_file && end.is_none()) {
+            // On MySQL, only the transactions of this server's own UUID are checked.
             let mut captured = if self.is_mariadb { own.clone() } else { GtidSet::default() };
             captured.merge(own, |uuid| uuid == self.variable("server_uuid"));
             let before = match self.is_mariadb {
@@ -254,6 +282,8 @@ impl Server {
             }
         }
 
+        // MySQL must not have purged a transaction that is yet to be captured. Those of the sources that the
+        // `gtid.source` lists leave out count as captured.
         if !self.is_mariadb {
             let purged = gtids(wire, "@@global.gtid_purged").await?;
             let sources = self.settings.gtid_sources.as_ref();
@@ -263,6 +293,7 @@ impl Server {
             }
         }
 
+        // Last, the server itself decides whether it can start there. The replica id 0 displaces no other reader.
         match Binlog::open(self, 0, stored, Some(own)).await {
             Err(error) if code(&error) == Some(CANNOT_READ_BINLOG) => {
                 lost(format!("the binlog after `{own}` has been purged, or has diverged: {error}"))
@@ -272,6 +303,7 @@ impl Server {
     }
 }
 
+/// Evaluates an SQL expression whose value is a GTID set.
 pub(super) async fn gtids(wire: &mut Wire, expression: &str) -> Result<GtidSet> {
     let [text] = wire.row(&format!("SELECT {expression}")).await?;
     GtidSet::parse(&text).ok_or_else(|| malformed("a GTID set"))

@@ -39,6 +39,7 @@ pub(super) struct ShapeColumn {
 /// The types that a table map without metadata can tell apart.
 pub(super) fn family(sql: SqlType) -> &'static str {
     match sql {
+        // The widths are 1, 2, 3, 4 and 8 bytes, and the clamp maps 8 to the last name.
         SqlType::Integer { width, .. } => ["int1", "int2", "int3", "int4", "int8"][width.clamp(1, 5) - 1],
         SqlType::Float | SqlType::Double => "float",
         SqlType::Decimal { .. } => "decimal",
@@ -59,6 +60,7 @@ pub(super) fn family(sql: SqlType) -> &'static str {
 /// The character set of a collation or of a character set's name.
 pub(super) fn charset_of(name: &str) -> String {
     match &*name.split('_').next().unwrap_or_default().to_ascii_lowercase() {
+        // `utf8` is an alias, and the servers use both names.
         "utf8" => "utf8mb3".to_owned(),
         other => other.to_owned(),
     }
@@ -69,10 +71,12 @@ impl ShapeColumn {
         parse_type(&self.kind).map(|parsed| parsed.0)
     }
 
+    /// Whether the column has a character set.
     pub(super) fn has_text(&self) -> bool {
         matches!(self.sql(), Some(SqlType::Text | SqlType::Enum | SqlType::Set))
     }
 
+    /// Whether the binlog has the column as a string without a character set, as with BINARY or UUID.
     pub(super) fn has_bytes(&self) -> bool {
         !self.has_text() && self.sql().map(family) == Some("string")
     }
@@ -93,6 +97,7 @@ impl ShapeColumn {
 }
 
 impl Shape {
+    /// The shape of a table as the catalog describes it.
     pub(super) fn of(definition: &Definition) -> Shape {
         // SHOW CREATE TABLE has each index on a line of its own.
         let indexes = || definition.ddl.lines().map(str::trim_start).filter(|line| !line.starts_with('`'));
@@ -102,6 +107,7 @@ impl Shape {
             charset: charset_of(&definition.collation),
             has_primary: indexes().any(|line| line.starts_with("PRIMARY KEY")),
             has_unique: indexes().any(|line| line.starts_with("UNIQUE KEY")),
+            // An expression in an index has parentheses of its own. A column's prefix length follows its name.
             has_expression: indexes().any(|line| line.contains("KEY ") && (line.contains("((") || line.contains(",("))),
         }
     }
@@ -111,6 +117,7 @@ impl Shape {
     }
 
     /// Whether rows would be read in the same way, as far as both know.
+    /// An empty character set is unknown, and agrees with any.
     pub(super) fn agrees_with(&self, other: &Shape) -> bool {
         let agree = |(own, other): (&ShapeColumn, &ShapeColumn)| {
             (&own.name, own.is_unsigned, &own.labels) == (&other.name, other.is_unsigned, &other.labels)
@@ -125,11 +132,14 @@ impl Shape {
 }
 
 /// Fails if the catalog may have changed a label. It shows a character above U+FFFF as `?`, or the label in hex.
+/// A label is a member of an ENUM or SET.
 pub(super) fn check_labels(definition: &Definition) -> Result<()> {
     let is_doubtful = |column: &&Column| {
+        // Only these character sets can hold such a character. In the others, a `?` is always a real one.
         let is_wide = ["utf8mb4", "utf16", "utf32", "gb18030", "binary"]
             .iter()
             .any(|charset| column.collation.starts_with(charset));
+        // A label in hex has the form `x'...'`.
         let has_hex = super::statement::tokens(&column.declared).any(|token| super::statement::is(&token, "x"));
         has_hex || (is_wide && column.labels.iter().any(|label| label.contains('?')))
     };

@@ -1,4 +1,7 @@
 //! Reads the existing rows in one view, table by table and in key order.
+//!
+//! The view is a transaction that sees the database at one binlog position. The cursor, which is part of the offset,
+//! has the snapshot's progress. A row's marker is its `source.snapshot`, which identifies the first and the last rows.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -24,7 +27,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
 const DDL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-/// See [`Cursor::selection`].
+/// A checksum of the include and exclude lists. An unfinished snapshot starts again if it changes.
 pub(super) fn selection(config: &Config) -> u32 {
     let lists = config.properties().iter().filter(|(key, _)| key.ends_with(".list"));
     checksum(&Vec::from_iter(lists.map(|(key, value)| format!("{key}={value}"))).concat())
@@ -37,6 +40,8 @@ pub(super) async fn check(capture: &mut Capture) -> Result<()> {
     for name in capture.catalog.tables().await? {
         let id = name.to_string();
         let wire = &mut capture.catalog.wire;
+        // Tables are read in the order of their names. The comparison selects those after the cursor's table, and that
+        // table itself unless it is complete.
         if (&id, false) >= (&cursor.table, cursor.is_complete) && settings.selection.snapshots(&id)? {
             let outcome = match snapshot_query(&settings.config, &id) {
                 Some(sql) => Select::prepare(wire, sql).await.map(drop),
@@ -48,20 +53,27 @@ pub(super) async fn check(capture: &mut Capture) -> Result<()> {
     Ok(())
 }
 
+/// Reads the tables of `view` that the cursor has not passed. `is_resumed` says that the snapshot began in another
+/// view.
+///
 /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
 ///
 /// It ends early, with its cursor in the offset, if only the end of the view can release a table.
 pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool) -> Result<()> {
     capture.host.set_detail("phase", "snapshot".into());
+    // An open incremental read must start again. Otherwise copies would remove the rows that this snapshot repeats.
     capture.queue.abandon_read();
     view.wire.timeout = READ_TIMEOUT;
+    // A rollback to this savepoint releases the tables that were read since, and keeps the view.
     view.wire.query("SAVEPOINT unlocked").await?;
 
     let mut altered = Altered::since(&view, &capture.server);
+    // A view that is ahead of its position has changes that the stream repeats.
     let may_repeat = is_resumed || view.may_be_ahead;
     for (index, name) in view.tables.iter().enumerate() {
         let id = name.to_string();
         let cursor = capture.offset.snapshot.clone().unwrap_or_default();
+        // This skips the tables before the cursor's, and that one if it is complete.
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
             let outcome = read(capture, &mut view.wire, &mut altered, &view.tables, index, cursor, may_repeat).await;
             if outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?.is_break() {
@@ -74,6 +86,7 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     }
 
     drop(view);
+    // This closes the connection that blocks writers with `snapshot.locking.mode=extended`.
     capture.lock = None;
     if let Some(last) = capture.events.envelopes.records.last_mut() {
         set_marker(last, "last");
@@ -84,6 +97,7 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
 }
 
 /// Takes the table's metadata lock, which keeps its definition as it is.
+/// It fails if DDL has altered the table since the view began, because the view could then lack rows.
 async fn lock(capture: &mut Capture, wire: &mut Wire, altered: &mut Altered, name: &Name) -> Result<()> {
     wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
     if !Box::pin(altered.has_changed(capture, name)).await? {
@@ -91,12 +105,14 @@ async fn lock(capture: &mut Capture, wire: &mut Wire, altered: &mut Altered, nam
     }
     wire.query("ROLLBACK TO unlocked").await?;
     // The previous table may be one that cannot continue in its middle.
+    // So the offset after its end is sent before the task fails.
     capture.flush().await?;
     Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
 }
 
 /// Waits until the worker has taken the batch, without holding up DDL on `tables`, of which the one at `index` is being
 /// read. See [`waiting`]. It breaks if the view has to end.
+/// `is_ordered` says that the current table is read in key order.
 async fn wait_unlocked(
     capture: &mut Capture,
     wire: &mut Wire,
@@ -113,6 +129,7 @@ async fn wait_unlocked(
     }
     // MariaDB keeps the locks until the transaction ends. A new view repeats rows of tables without a key, so in that
     // case the snapshot keeps this one until DDL waits for it.
+    // A new view can take over only if this table and all later ones have a key.
     let mut can_resume = is_ordered && capture.settings.streams();
     for name in &tables[index + 1..] {
         can_resume = can_resume && capture.catalog.describe(name).await?.is_none_or(|table| !table.key.is_empty());
@@ -126,7 +143,8 @@ async fn wait_unlocked(
     Ok(ControlFlow::Break(()))
 }
 
-/// A statement that waits for an exclusive lock blocks new readers.
+/// Whether DDL waits for one of `tables`. A statement that waits for an exclusive lock blocks new readers, so a read
+/// that may not wait then fails.
 async fn has_waiting_ddl(wire: &mut Wire, tables: &[Name]) -> Result<bool> {
     for name in tables {
         let sql = format!("SET STATEMENT lock_wait_timeout = 0 FOR SELECT 1 FROM {} LIMIT 0", name.sql());
@@ -138,6 +156,8 @@ async fn has_waiting_ddl(wire: &mut Wire, tables: &[Name]) -> Result<bool> {
     Ok(false)
 }
 
+/// Reads the table at `index`, after the key in `stored` if it can continue there. It breaks if the view has to end.
+/// `may_repeat` says that consumers can get rows of this table twice.
 async fn read(
     capture: &mut Capture,
     wire: &mut Wire,
@@ -152,11 +172,13 @@ async fn read(
     let settings = capture.settings.clone();
     let missing = "it is gone, or the user lacks SELECT on the whole table";
 
+    // Another connection needs this id to cancel the query.
     let [connection] = wire.row("SELECT CONNECTION_ID()").await?;
     lock(capture, wire, altered, name).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
     let custom = snapshot_query(&settings.config, &name.to_string());
     // The expressions of a user's query need not have the character sets of the columns.
+    // So its results are converted to UTF-8. With NULL, the server sends each column in its own character set.
     wire.query(&format!("SET character_set_results = {}", custom.map_or("NULL", |_| "utf8mb4"))).await?;
     if custom.is_some() {
         for column in definition.columns.iter_mut() {
@@ -171,6 +193,7 @@ async fn read(
             "writers wait while the snapshot reads this table, and it can include later changes; use InnoDB",
         );
     }
+    // Repeated rows do harm only without a key. With `auto.repair`, a later read of the table removes them.
     if may_repeat && !table.has_key() && capture.repairs.is_automatic() {
         capture.repairs.report_repeats(&mut capture.queue, &table.id);
     } else if may_repeat && !table.has_key() {
@@ -179,6 +202,7 @@ async fn read(
         capture.report_repeats(&table.id, "repeated", message)?;
     }
 
+    // A user's query runs as it is, without an order.
     let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
     let mut cursor = Cursor {
         table: name.to_string(),
@@ -198,6 +222,7 @@ async fn read(
 
     let sql = |last: Option<&_>| custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
     let mut select = Select::start(wire, &sql(last), &table, custom.is_some()).await?;
+    // The marker of the first row is `true`, like that of any other row, if the table continues in its middle.
     let mut source = capture.snapshot_source(match last {
         Some(_) => "true",
         None if stored.table.is_empty() => "first",
@@ -206,6 +231,7 @@ async fn read(
 
     let mut cells = Vec::new();
     let mut rows = 0_u64;
+    // If a query without an order has to run again, `reread` skips the rows that were emitted before.
     let mut reread = Reread::default();
     loop {
         let row = select.next(wire, &mut cells).await?;
@@ -218,6 +244,8 @@ async fn read(
             let estimate = table.definition.estimated_rows;
             let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
             capture.host.set_detail("snapshot", detail);
+            // The worker takes no batch, as in a pause. So the snapshot releases its locks, waits, and runs the query
+            // again.
             if waiting::is_blocked(&capture.batches).await {
                 capture.lock = None;
                 select.cancel(wire, &connection, &mut capture.catalog.wire).await?;
@@ -239,6 +267,7 @@ async fn read(
         capture.events.row("r", &table, &cells, &source)?;
         rows += 1;
         capture.batch_bytes += row.len();
+        // The cursor matters only at the end of a batch, where it is stored.
         if capture.is_full() {
             cursor.last = order.literals(&cells);
             capture.offset.snapshot = Some(cursor.clone());
@@ -247,6 +276,7 @@ async fn read(
 
     if rows > 0 {
         capture.offset.snapshot = Some(Cursor { is_complete: true, ..cursor });
+        // The very first row of the snapshot keeps its marker, even if it is its table's only row.
         if let Some(last) = capture.events.envelopes.records.last_mut().filter(|_| source.marker != "first") {
             set_marker(last, "last_in_data_collection");
         }

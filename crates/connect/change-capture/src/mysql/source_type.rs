@@ -13,12 +13,15 @@ pub(super) struct SourceType {
 }
 
 impl SourceType {
+    /// Splits a type such as `decimal(10,2) unsigned` into its name and its arguments.
     pub(super) fn of(column: &Column) -> SourceType {
         let declared = column.logged.as_ref().unwrap_or(&column.declared);
         let (base, rest) = declared.split_once('(').unwrap_or((declared, ""));
         let (arguments, suffix) = rest.rsplit_once(')').unwrap_or_default();
         let mut numbers = arguments.split(',').map(|number| number.parse::<i32>().ok());
         let (length, scale) = match column.sql {
+            // The arguments of these types are labels. The length is 1 for a member, and for a SET it includes the
+            // commas.
             SqlType::Enum => (Some(1), None),
             SqlType::Set => (Some(2 * column.labels.len() as i32 - 1), None),
             _ => (numbers.next().flatten(), numbers.next().flatten()),
@@ -38,8 +41,10 @@ impl SourceType {
     }
 }
 
-/// See [`Column::logged`]. A table map has all of a string's type, but no display widths.
+/// The type in DDL according to a table map, the binlog event that describes a table. It is `None` where the catalog's
+/// type in `declared` is more exact. A table map has all of a string's type, but no display widths.
 pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
+    // The prefix for a width in bytes, which is that of an integer or of a string's length.
     let size = |width, usual| match width {
         1 => "tiny",
         2 => usual,
@@ -49,6 +54,7 @@ pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
     let with_digits = |name: &str, digits| if digits == 0 { name.to_owned() } else { format!("{name}({digits})") };
     let varying = if layout.is_fixed { "" } else { "var" };
     Some(match (column.sql, column.length) {
+        // Only the catalog's type has MariaDB's COMPRESSED attribute.
         _ if layout.is_compressed && !column.declared.is_empty() => return None,
         (SqlType::Text, Some(length)) => format!("{varying}char({length})"),
         (SqlType::Binary, Some(length)) => format!("{varying}binary({length})"),

@@ -25,28 +25,33 @@ pub(super) struct Query {
 }
 
 impl Query {
+    /// Returns `None` if the event is truncated.
     pub(super) fn parse(event: &Event) -> Option<Query> {
         let mut input = Input(&event.body);
         let thread = input.le(4)?;
         let duration = input.le(4)?;
-        let length = input.byte()?;
+        let database_length = input.byte()?;
         let _error = input.le(2)?;
-        let size = input.le(2)?;
+        let variables_length = input.le(2)?;
         // LOAD DATA has a longer header.
         input.take(if event.code == 18 { 13 } else { 0 })?;
-        let mut variables = Input(input.take(size as usize)?);
+        let mut variables = Input(input.take(variables_length as usize)?);
         let mut has_escapes = true;
         // The flags, the SQL mode, the catalog and the auto-increment settings precede the character sets.
         let collation = loop {
             match variables.byte() {
+                // Each status variable starts with its code: 0 for the flags, 3 for the auto-increment settings, 1 for
+                // the SQL mode, 6 for the catalog, and 4 for the character sets, of which the client's comes first.
                 Some(0 | 3) => variables.take(4)?,
                 Some(1) => variables.take(8).inspect(|mode| has_escapes = !bit(mode, NO_BACKSLASH_ESCAPES))?,
                 Some(6) => variables.prefixed(1)?,
                 Some(4) => break variables.le(2)? as usize,
+                // An unknown variable has an unknown length. The collation 0 stands for an unknown one.
                 _ => break 0,
             };
         };
-        let database = text(input.take(length.into())?);
+        let database = text(input.take(database_length.into())?);
+        // The database's name ends with a zero byte.
         input.byte()?;
         Some(Query {
             thread: thread as u32,
@@ -62,6 +67,7 @@ impl Query {
     pub(super) async fn decode(&self, catalog: &mut Catalog) -> Result<(Text, Statement)> {
         let charset = if self.collation == 0 { Default::default() } else { catalog.charset(self.collation).await?.0 };
         let sql = charset.decode(&self.sql).unwrap_or_else(|| text(&self.sql).into());
+        // The tokenizer always takes a backslash for an escape, so literal ones are doubled for it.
         let escaped = if self.has_escapes { sql.clone() } else { sql.replace('\\', r"\\").into() };
         Ok((sql, classify(&escaped, &self.database)))
     }
@@ -117,6 +123,7 @@ pub(super) struct Ddl {
 /// The text, and the quote that it had.
 pub(super) type Token<'a> = (Cow<'a, str>, Option<char>);
 
+/// Takes the next word, punctuation character or quoted text from `sql`, after spaces and comments.
 fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
     let after = |text: &'a str, end: &str| text.split_once(end).map_or("", |parts| parts.1);
     loop {
@@ -127,21 +134,27 @@ fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
                 after(rest, "!").trim_start_matches(char::is_numeric)
             }
             [b'/', b'*', ..] => after(&rest[2..], "*/"),
+            // This is the end of a versioned comment.
             [b'*', b'/', ..] => &rest[2..],
+            // `--` starts a comment only before a space or a control character.
             [b'#', ..] | [b'-', b'-', ..=b' ', ..] => after(rest, "\n"),
             _ => break *sql = rest,
         };
     }
+
     let mut letters = sql.chars();
     let first = letters.next()?;
     if !"`'\"".contains(first) {
         let ends_word =
             |character: char| character.is_ascii() && !character.is_ascii_alphanumeric() && !"_$".contains(character);
+        // A punctuation character is a token of length 1.
         let (word, rest) = sql.split_at(sql.find(ends_word).unwrap_or(sql.len()).max(1));
         *sql = rest;
         return Some((word.into(), None));
     }
+
     let mut content = String::new();
+    // The text ends at its quote, unless that is doubled. Backslashes are no escapes in an identifier.
     while let Some(letter) = letters.next().filter(|letter| *letter != first || letters.as_str().starts_with(first)) {
         content.push(match letter {
             '\\' if first != '`' => match letters.next()? {
@@ -170,10 +183,12 @@ pub(super) fn is((text, quote): &Token<'_>, words: &str) -> bool {
 
 struct Parser<'a> {
     rest: &'a str,
+    /// The session's default database, for the names that have none.
     database: &'a str,
 }
 
 impl Parser<'_> {
+    /// Consumes the next token if it is one of the space-separated `words`, and returns whether it was.
     fn eat(&mut self, words: &str) -> bool {
         let mut rest = self.rest;
         next_token(&mut rest).filter(|token| is(token, words)).inspect(|_| self.rest = rest).is_some()
@@ -184,21 +199,25 @@ impl Parser<'_> {
     }
 
     /// Moves past the next of these words.
+    /// Returns false, at the end of the statement, if there is none. A word after a dot is a name, and does not count.
     fn seek(&mut self, words: &str) -> bool {
         let mut follows_dot = false;
         std::iter::from_fn(|| next_token(&mut self.rest))
             .any(|token| !std::mem::replace(&mut follows_dot, is(&token, ".")) && is(&token, words))
     }
 
+    /// Whether the rest has one of these words, other than as a name after a dot. It consumes nothing.
     fn has(&self, words: &str) -> bool {
         self.has_pair(|previous, token| is(token, words) && !is(previous, "."))
     }
 
+    /// Whether any two adjacent tokens of the rest pass `test`. An empty token precedes the first.
     fn has_pair(&self, test: impl Fn(&Token<'_>, &Token<'_>) -> bool) -> bool {
         let previous = std::iter::once(Token::default()).chain(tokens(self.rest));
         previous.zip(tokens(self.rest)).any(|pair| test(&pair.0, &pair.1))
     }
 
+    /// Consumes the next token after any IF EXISTS or IF NOT EXISTS.
     fn word(&mut self) -> String {
         self.skip("IF NOT EXISTS");
         next_token(&mut self.rest).unwrap_or_default().0.into_owned()
@@ -209,10 +228,13 @@ impl Parser<'_> {
         if self.eat(".") { Name::new(&first, &self.word()) } else { Name::new(self.database, &first) }
     }
 
+    /// Classifies the statement by its first words.
     fn statement(&mut self) -> Statement {
+        // MariaDB's `SET STATEMENT ... FOR` precedes another statement, which decides the kind.
         if self.eat("SET") && !(self.eat("STATEMENT") && self.seek("FOR")) {
             return Statement::Other;
         }
+        // MariaDB's ANALYZE runs the statement that follows it, possibly after `FORMAT=JSON`.
         let is_analysis = self.eat("ANALYZE");
         match &*self.word().to_ascii_uppercase() {
             verb @ ("INSERT" | "REPLACE" | "UPDATE" | "DELETE" | "LOAD") => {
@@ -221,10 +243,13 @@ impl Parser<'_> {
                 }
                 self.skip("LOW_PRIORITY HIGH_PRIORITY DELAYED QUICK IGNORE INTO FROM");
                 let name = self.name();
+                // An UPDATE or DELETE with anything else after its first table, such as an alias or a join, may change
+                // several.
                 let is_alone = tokens(self.rest).next().is_none_or(|token| is(&token, "SET WHERE ORDER LIMIT"));
                 let is_single = !matches!(verb, "UPDATE" | "DELETE") || is_alone;
                 Statement::Change(is_single.then_some(name))
             }
+            // These are in the binlog only if they have changed rows, as through a stored function.
             "SELECT" | "DO" | "CALL" | "WITH" | "(" => Statement::Change(None),
             "FORMAT" if is_analysis => Statement::Change(None),
             "TRUNCATE" => {
@@ -257,18 +282,23 @@ impl Parser<'_> {
         !all.split(ends_clause).all(is_harmless)
     }
 
+    /// Reads the rest of CREATE, ALTER, DROP or RENAME. `renames` is true for RENAME TABLE.
     fn ddl(&mut self, action: Action, renames: bool) -> Statement {
         self.eat("ONLINE");
+        // CREATE OR REPLACE drops the old table, and ALTER IGNORE deletes the rows that violate a new unique key.
         let changes_rows = self.eat("OR IGNORE") || action == Action::Drop || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
+        // PRIMARY also counts in quotes, because DROP INDEX names the primary key that way.
         let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
         let is_unique = self.has("UNIQUE");
         self.skip("REPLACE ONLINE UNIQUE FULLTEXT SPATIAL VECTOR");
 
         if self.eat("DATABASE SCHEMA") {
+            // ALTER DATABASE without a name changes the session's default database.
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
+            // CREATE INDEX and DROP INDEX count as an ALTER of their table.
             let names = vec![self.name()];
             let changes_index = action == Action::Drop || is_unique;
             ddl = Ddl { action: Action::Alter, names, changes_rows: has_primary, changes_index, ..Ddl::default() };
@@ -276,15 +306,19 @@ impl Parser<'_> {
             return Statement::Temporary(self.name());
         } else if self.eat("TABLE TABLES") {
             ddl.names.push(self.name());
+            // A table that is created from a query gets its rows from this statement, and not from row events.
             if action == Action::Create
                 && (self.has("SELECT TABLE") || self.has_pair(|token, next| is(token, "VALUES") && is(next, "( ROW")))
             {
                 return Statement::Change(ddl.names.pop());
             }
+
             ddl.has_boolean = self.has("BOOL BOOLEAN");
             ddl.changes_rows |= action == Action::Alter && self.alters_rows();
             let drops_index = self.has_pair(|verb, object| is(verb, "DROP") && is(object, "INDEX KEY CONSTRAINT"));
             ddl.changes_index = action == Action::Alter && (is_unique || drops_index);
+            // DROP and RENAME TABLE list further tables. In ALTER TABLE, one follows RENAME, or TABLE as in EXCHANGE
+            // PARTITION. Renaming a column or an index names no table.
             let is_list = action == Action::Drop || renames;
             while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
                 if !self.eat("COLUMN INDEX KEY") {
@@ -315,6 +349,7 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
     // The names of indexes and engines can have quotes.
     let names = |words| clause.iter().any(|token| is(&(token.0.clone(), None), words));
     match &*verb.0.to_ascii_uppercase() {
+        // MariaDB's `WAIT n` or NOWAIT precedes the first clause, so the words after it decide.
         "WAIT" | "NOWAIT" => {
             let start =
                 clause.iter().position(|token| !is(token, "WAIT NOWAIT .") && !token.0.starts_with(char::is_numeric));
@@ -326,12 +361,15 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
         "ADD" if is(object, "PARTITION") => true,
         // A new column is harmless if it is null. Without explicit_defaults_for_timestamp, a TIMESTAMP is NOT NULL.
         "ADD" => {
+            // Generated, auto-increment and versioning columns get values. So does a column with NOT NULL, or with a
+            // DEFAULT other than NULL, which the pairs of words find.
             !has("PRIMARY AS AUTO_INCREMENT SERIAL VERSIONING")
                 && (!has("TIMESTAMP") || has("NULL"))
                 && !clause.windows(2).any(|pair| is(&pair[0], if is(&pair[1], "NULL") { "NOT" } else { "DEFAULT" }))
         }
         // The server drops the rows that no new list has.
         "REORGANIZE" => !has("IN"),
+        // UNION chooses the tables of a MERGE table. Only the listed engines are known to keep the rows.
         _ => is(verb, HARMLESS) && !has("UNION") && (!has("ENGINE") || names("InnoDB MyISAM Aria RocksDB")),
     }
 }
@@ -340,6 +378,7 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
 pub(super) fn altered_defaults(sql: &str) -> Vec<String> {
     let all = Vec::from_iter(tokens(sql));
     let clauses = all.windows(3).filter(|words| is(&words[1], "SET DROP") && is(&words[2], "DEFAULT"));
+    // The name precedes SET DEFAULT or DROP DEFAULT.
     clauses.map(|clause| clause[0].0.to_lowercase()).collect()
 }
 

@@ -1,4 +1,8 @@
 //! Follows the binlog from transaction to transaction, and keeps the offset.
+//!
+//! The capture holds the offset and the batch that is being built. `changes` turns events into records, and its
+//! `backfill` runs incremental snapshots between transactions. An offset's `processed` counts the events and rows that
+//! are done in a partly captured transaction. Large futures are boxed to keep that of the main loop small.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +35,9 @@ pub(super) struct Stream<'a> {
     server: Arc<Server>,
     binlog: Binlog,
     changes: Changes<'a>,
+    /// The XA transactions that wait for their commit.
     prepared: Prepared,
+    /// Receives the signals that come through a waiting database session.
     inbox: Inbox,
     /// The GTIDs that were streamed while the offset had none.
     unlisted: GtidSet,
@@ -44,6 +50,7 @@ pub(super) struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
+    /// Connects as a replica at the capture's offset.
     pub(super) async fn open(capture: &'a mut Capture) -> Result<Stream<'a>> {
         let server = capture.server.clone();
         let config = &capture.settings.config;
@@ -54,6 +61,7 @@ impl<'a> Stream<'a> {
         let stored = capture.offset.position.clone();
         let is_local =
             stored.file == binlog.position.file && stored.file_id.is_none_or(|id| Some(id) == binlog.position.file_id);
+        // The schema history gets the tables that it lacks, as they are where the stream starts.
         Box::pin(super::history::complete(capture, if is_local { &stored } else { &binlog.position })).await?;
         let backfill = Backfill::new(server.end(&mut capture.catalog.wire).await?);
         let changes = Changes::new(capture, backfill);
@@ -90,10 +98,12 @@ impl<'a> Stream<'a> {
             let Changes { capture, backfill, .. } = &mut self.changes;
             // Rows must not come between the two parts of a transaction that a restart has split.
             let may_read = until.is_none() && !self.is_at_start && capture.queue.current().is_some();
+            // After a step of an incremental snapshot, the next one follows at once unless the binlog has input.
             if may_read && Box::pin(backfill.step(capture, &self.binlog.position)).await? && !self.binlog.has_input() {
                 continue;
             }
 
+            // The next read may block, so records do not wait for it if the binlog has no input.
             if capture.record_count() > 0
                 && (capture.is_full() || now >= capture.last_flush + MAX_BATCH_DELAY || !self.binlog.has_input())
             {
@@ -109,6 +119,8 @@ impl<'a> Stream<'a> {
         self.changes.capture.flush().await
     }
 
+    /// Whether the stream has passed all that the snapshot at `end` sees. On MySQL, a commit is in the binlog before it
+    /// is visible, so GTIDs decide if there are any.
     fn has_reached(&self, end: &Offset) -> bool {
         match (&self.changes.capture.offset.gtids, &end.gtids) {
             (Some(own), Some(visible)) if !self.server.is_mariadb => own.contains(visible),
@@ -116,6 +128,7 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Whether a snapshot at `end` lacks this transaction.
     fn is_invisible(&self, transaction: &Transaction, end: &Offset) -> bool {
         match (&transaction.gtid, &end.gtids) {
             (Some(gtid), Some(visible)) if !self.server.is_mariadb => !visible.has(gtid),
@@ -126,6 +139,7 @@ impl<'a> Stream<'a> {
     /// Moves the offset past events between transactions, so that older files can be purged.
     fn idle(&mut self) {
         // A start with GTIDs goes back to the beginning of a file.
+        // So the offset must not move until the stream has reached the end that the binlog had at its start.
         self.is_at_start &= self.binlog.position.order() < self.changes.backfill.streamed.order();
         if !self.is_at_start && self.binlog.position.file_id.is_some() {
             let offset = &mut self.changes.capture.offset;
@@ -134,8 +148,10 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Emits the records of a complete transaction, and moves the offset past it.
     async fn process(&mut self, mut transaction: Transaction) -> Result<()> {
         // The view of a read can lack an XA commit that is before its position.
+        // `is_seen` says that the running read of a table without a key already has this transaction's rows.
         let is_seen = self.changes.backfill.view().is_some_and(|view| !self.is_invisible(&transaction, view));
         self.changes.backfill.is_seen = is_seen && transaction.ending != Ending::XaCommit;
 
@@ -143,12 +159,16 @@ impl<'a> Stream<'a> {
         let gtid = transaction.gtid.take();
         let offset = &mut capture.offset;
         let is_at_start = std::mem::take(&mut self.is_at_start);
+        // Only Debezium's offsets lack the identity of their file.
         let is_inherited = is_at_start && offset.position.file_id.is_none();
         // After DDL, Debezium's GTIDs are one behind its position.
+        // So the server sends that statement again. It ends at the stored position, and has about the stored time.
         let is_repeated = is_inherited
             && !transaction.is_explicit
             && offset.position.is(&self.binlog.position)
             && offset.seconds.abs_diff(transaction.seconds.into()) <= 1;
+        // The counts in `processed` belong to the transaction at the stored position. If another one comes first, as
+        // after a failover, and the counts are beyond its BEGIN, then `emit` must find the row again.
         let is_elsewhere = !is_at_start || !offset.position.is(&transaction.begin);
         self.is_split = is_elsewhere && offset.processed > (1, 0);
         if is_elsewhere && !self.is_split {
@@ -160,6 +180,7 @@ impl<'a> Stream<'a> {
         offset.position = transaction.begin.clone();
         capture.batch_bytes += if capture.record_count() > 0 { transaction.bytes } else { 0 };
         self.changes.end.clone_from(&self.binlog.position);
+        // The marker is the value of `source.snapshot`.
         self.changes.source = Source {
             marker: "false",
             time_us: transaction.time_us.unwrap_or(i64::from(transaction.seconds) * SECOND_US),
@@ -174,19 +195,25 @@ impl<'a> Stream<'a> {
 
         match transaction.ending {
             _ if is_repeated => {}
+            // A transaction that was rolled back can still have statements whose effects remain.
             Ending::Commit | Ending::Rollback => self.emit(transaction, is_inherited).await?,
+            // The rows of an XA transaction are logged at its prepare, and emitted only at its commit.
             Ending::XaPrepare | Ending::XaRollback => self.prepared.note(transaction, &self.server),
             Ending::XaCommit => match Box::pin(self.prepared.take(&transaction, &self.server)).await? {
                 Some(prepared) => {
+                    // A later incremental snapshot must wait until this commit is visible.
                     self.changes.backfill.note_xa_commit(transaction.xid);
-                    Box::pin(self.emit(prepared, false)).await?;
+                    let is_inherited = false;
+                    Box::pin(self.emit(prepared, is_inherited)).await?;
                 }
                 None => {
+                    // `reject` stops the task, or skips and reports the change, as configured.
                     self.changes.reject(Error::data("the rows of an XA COMMIT are in a purged binlog file")).await?
                 }
             },
         }
 
+        // `emit` clears this flag, so it remains only if this transaction had no records to continue.
         if self.is_split {
             self.changes.capture.report_repeats("binlog", "failover", SPLIT)?;
         }
@@ -201,6 +228,7 @@ impl<'a> Stream<'a> {
     }
 
     /// After a failover within a transaction, finds the same row in this server's events.
+    /// If it finds none, the transaction is emitted from its start, and the repeats are reported.
     async fn rejoin(&mut self, transaction: &mut Transaction) -> Result<()> {
         let Changes { capture, source, .. } = &mut self.changes;
         let row = std::mem::take(&mut capture.offset.processed).1;
@@ -214,6 +242,8 @@ impl<'a> Stream<'a> {
         capture.report_repeats("binlog", "failover", SPLIT)
     }
 
+    /// Turns the events of a transaction into records. `is_inherited` says that the stored offset is Debezium's.
+    ///
     /// Debezium numbers MariaDB's annotations too, although `include.query` decides whether the server sends them.
     async fn emit(&mut self, mut transaction: Transaction, is_inherited: bool) -> Result<()> {
         if std::mem::take(&mut self.is_split) {
@@ -223,6 +253,8 @@ impl<'a> Stream<'a> {
         let changes = &mut self.changes;
         let mut replay = transaction.replay(&self.server).await?;
         changes.begin(transaction.is_explicit)?;
+        // `index` counts all events. `number` is the count in offsets, which leaves out MariaDB's annotations: the
+        // events with the statement of the following rows.
         let mut index = 0;
         let mut number = 0_u64;
         while let Some(event) = replay.next().await? {
@@ -239,6 +271,7 @@ impl<'a> Stream<'a> {
             if event.kind != Kind::RowsQuery || !self.server.is_mariadb {
                 number += 1;
             } else if is_inherited && number < changes.capture.offset.processed.0 {
+                // Debezium has counted this annotation, so its count is converted to one without it.
                 changes.capture.offset.processed.0 -= 1;
             }
         }
@@ -247,20 +280,24 @@ impl<'a> Stream<'a> {
         let envelopes = &mut changes.capture.events.envelopes;
         envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
         // The offset of Debezium's END record points at the commit.
+        // If the stored count has reached the last event, the END record was written before, and is removed again.
         if changes.capture.offset.processed.0 >= number.max(2) - 1 {
             envelopes.records.truncate(count);
         }
         Ok(())
     }
 
+    /// The periodic work: signals, checks for `auto.repair`, the status, and a batch with the current offset.
     async fn tick(&mut self) -> Result<()> {
         let Changes { capture, backfill, .. } = &mut self.changes;
+        // These are the signals from the Kafka topic. The offset stores the position after each.
         while let Some((signal, position)) = capture.signals.as_mut().and_then(|signals| signals.try_recv().ok()) {
             backfill.signal(capture, signal).await?;
             capture.queue.topic = Some(position);
         }
 
         self.inbox.poll(capture, backfill).await?;
+        // This finds the tables that were created or rebuilt without a statement in the binlog.
         unlogged::poll(capture, &self.binlog.position).await?;
         capture.schedule_repairs().await?;
 
@@ -271,6 +308,8 @@ impl<'a> Stream<'a> {
             self.server.has_gtids && capture.offset.gtids.is_none() && capture.offset.position == *position;
         let gtids = if wants_gtids { self.server.offset_at(wire, position.clone()).await?.gtids } else { None };
         let end = self.server.end(wire).await?;
+        // MySQL has only the GTIDs that are visible now. They fit the position only if the binlog has not grown since,
+        // and if they include all that was streamed.
         if wants_gtids && (self.server.is_mariadb || end.is(position)) {
             capture.offset.gtids = gtids.filter(|visible| visible.contains(&self.unlisted));
         }
@@ -286,6 +325,7 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
+    /// Runs `heartbeat.action.query`, and appends a heartbeat record.
     async fn heartbeat(&mut self) -> Result<()> {
         let capture = &mut self.changes.capture;
         let config = &self.server.settings.config;

@@ -49,11 +49,13 @@ pub(super) struct Table {
     pub column_headers: [Option<Header>; 2],
     key: Fields,
     row: Fields,
+    /// Whether a value that does not fit its schema fails the task.
     is_strict: bool,
     settings: Arc<Settings>,
 }
 
 impl Table {
+    /// Builds the schemas of the key and the row. `ids` has the renames of the table's columns, if there were any.
     pub(super) fn new(
         definition: Definition,
         ids: Option<&ColumnIds>,
@@ -66,6 +68,8 @@ impl Table {
         let id = definition.name.to_string();
         let topic = topic(&definition.name.database, &definition.name.table, config);
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
+        // A column's rule is the name by which the lists and masks select it. After a rename, that can be an earlier
+        // name.
         let rule = |column: &Column| {
             selection.rule_name(
                 &definition.name.database,
@@ -78,6 +82,7 @@ impl Table {
         };
         let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
 
+        // Builds the fields of the key or the row from the columns at `indexes`. Keys are never masked.
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
             let mut conversions = Vec::new();
             for &index in indexes {
@@ -86,9 +91,11 @@ impl Table {
                 let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
                 let mask = selection.mask(&rules[index])?.filter(|_| !is_key);
                 if let Some(mask) = &mask {
+                    // Masks apply only to strings, so a masked column of another type may be left out.
                     if !selection.admits(name, &rules[index], &codec.schema, config.warnings())? {
                         continue;
                     }
+                    // A column without a declared length counts as unlimited.
                     codec.schema = mask.describe(codec.schema, column.length.unwrap_or(usize::MAX));
                 }
                 // As in Debezium, a key and a column that is replaced or truncated have no source type.
@@ -124,12 +131,15 @@ impl Table {
             }
         }
 
+        // `configured` has the columns of `message.key.columns`, which replace the table's own key.
         let (configured, is_complete) = selection.key_columns(&id, &names)?;
         if !is_complete {
             settings.warn(&id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
         }
         let key = fields(if configured.is_empty() { &definition.key } else { &configured }, true)?;
         let row = fields(&captured, false)?;
+        // The table's own key can expose an excluded or masked column. That is a warning, or with `auto.repair` an
+        // error.
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
         }
@@ -181,6 +191,7 @@ impl Table {
         self.settings.warn(&self.id, kind, message);
     }
 
+    /// Converts and masks the cells of `fields`. A value that changes or does not fit causes a warning or an error.
     fn convert(&self, fields: &Fields, cells: &[Cell]) -> Result<Value> {
         let mut values = Vec::with_capacity(fields.conversions.len());
         for conversion in &fields.conversions {
@@ -195,13 +206,15 @@ impl Table {
             if let Some(loss) = loss {
                 // An unsigned number that becomes negative stays unique.
                 let is_wrapped = matches!((cell, &value), (Cell::Integer(_), Value::Int64(_)));
+                // With `is_exact`, `inexact` fails the task. In a key, any other loss can make two rows share that key.
                 if is_wrapped && self.settings.is_exact {
                     let column = &self.definition.columns[conversion.index].name;
                     self.settings.inexact(&self.id, "changed", format_args!("a value of {column} has {loss}"))?;
                 } else if fields.is_key && !is_wrapped {
                     self.check_key(conversion, &format!("has {loss}"))?;
                 }
-                self.warn_once(conversion, 1, "changed", format_args!("a value has {loss}"));
+                let changed_bit = 1;
+                self.warn_once(conversion, changed_bit, "changed", format_args!("a value has {loss}"));
             }
             values.push(match &conversion.mask {
                 Some(mask) => mask.apply(
@@ -215,6 +228,7 @@ impl Table {
         Ok(Struct::new(fields.schema.clone(), values).into())
     }
 
+    /// The substitute for a value that its schema cannot hold, unless the configuration makes that an error.
     #[cold]
     fn replace(&self, conversion: &Conversion, is_key: bool) -> Result<Value> {
         if is_key {
@@ -226,7 +240,8 @@ impl Table {
         }
         let outcome = "Such values become null, or the default of a required column, unless \
             `event.converting.failure.handling.mode` is `fail`";
-        self.warn_once(conversion, 2, "replaced", format_args!("a value {UNFIT}. {outcome}"));
+        let replaced_bit = 2;
+        self.warn_once(conversion, replaced_bit, "replaced", format_args!("a value {UNFIT}. {outcome}"));
         let schema = &conversion.codec.schema;
         Ok(if schema.optional {
             Value::Null
@@ -235,7 +250,8 @@ impl Table {
         })
     }
 
-    /// By default, a changed key is an error, except under Debezium's class name.
+    /// Fails or warns because the conversion has changed a value of the key, so that rows may share a key. By default,
+    /// that is an error, except under Debezium's class name.
     #[cold]
     fn check_key(&self, conversion: &Conversion, problem: &str) -> Result<()> {
         let column = &self.definition.columns[conversion.index].name;
@@ -243,11 +259,13 @@ impl Table {
         if self.is_strict || self.settings.is_exact {
             return Err(Error::fatal(message));
         }
-        self.warn_once(conversion, 4, "key", message);
+        let key_bit = 4;
+        self.warn_once(conversion, key_bit, "key", message);
         Ok(())
     }
 
     /// Stores that a value was not copied exactly.
+    /// `bit` identifies the kind in `warned`, so each column reports each kind once.
     #[cold]
     fn warn_once(&self, conversion: &Conversion, bit: u8, kind: &str, message: impl Display) {
         if conversion.warned.fetch_or(bit, Ordering::Relaxed) & bit == 0 {

@@ -25,10 +25,13 @@ const KEY_WITH_PREFIXES: usize = 9;
 const LABELS_DEFAULT_CHARSET: usize = 10;
 
 pub(super) struct TableMap {
+    /// How the rows store each column.
     pub layouts: Vec<Layout>,
     /// Without what needs the character sets.
     definition: Definition,
+    /// A bitmap of the columns that allow null.
     nullable: Vec<u8>,
+    /// Whether the event has the signedness of its numbers.
     has_signs: bool,
     has_charsets: bool,
 }
@@ -37,36 +40,44 @@ pub(super) struct TableMap {
 pub(super) fn name(input: &mut Input<'_>) -> Option<Name> {
     let _id_and_flags = input.take(8)?;
     let database = input.prefixed(1)?;
+    // Each name ends with a zero byte.
     let _ = input.byte()?;
     let table = input.prefixed(1)?;
     let _ = input.byte()?;
     Some(Name { database: text(database), table: text(table) })
 }
 
+/// All length-encoded integers of a metadata field.
 fn numbers(mut input: Input<'_>) -> Vec<usize> {
     std::iter::from_fn(|| input.packed()).collect()
 }
 
 /// The collations of one group of columns: a default with exceptions, or a list.
+/// `fields` starts with the metadata fields of these two forms, and an event has at most one of them.
 fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
     let default = numbers(fields[0]);
     let list = numbers(fields[1]);
     (0..).map(move |index| match &default[..] {
+        // Each exception is a column's index within the group, and its collation.
         [usual, others @ ..] => {
             others.as_chunks::<2>().0.iter().find(|pair| pair[0] == index).map_or(*usual, |pair| pair[1])
         }
+        // Without metadata, strings count as binary until `complete` gives them a character set.
         [] => list.get(index).copied().unwrap_or(BINARY_COLLATION),
     })
 }
 
 impl TableMap {
+    /// Returns `None` if the event is corrupt, or has a column of an unknown type.
     pub(super) fn parse(body: &[u8], is_mariadb: bool) -> Option<TableMap> {
         let mut input = Input(body);
         let name = name(&mut input)?;
+        // There is one type code for each column. `details` has their parameters, such as lengths.
         let codes = input.string().filter(|codes| (1..=MAX_COLUMNS).contains(&codes.len()))?;
         let mut details = Input(input.string()?);
         let nullable = input.take(codes.len().div_ceil(8))?;
 
+        // The optional metadata follows, and is indexed here by its field's type byte.
         let mut fields = [Input::default(); 256];
         while let Some(field) = input.byte() {
             fields[usize::from(field)] = Input(input.string()?);
@@ -74,6 +85,7 @@ impl TableMap {
 
         let has_signs = !fields[SIGNEDNESS].0.is_empty();
         let has_charsets = fields[DEFAULT_CHARSET..COLUMN_NAMES].iter().any(|field| !field.0.is_empty());
+        // The signedness has one bit for each numeric column, from the highest bit on. A set bit means unsigned.
         let mut signs = fields[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |shift| byte << shift >= 0x80));
         let mut of_texts = collations(&fields[DEFAULT_CHARSET..]);
         let mut of_labels = collations(&fields[LABELS_DEFAULT_CHARSET..]);
@@ -82,6 +94,8 @@ impl TableMap {
         let mut columns = Vec::new();
         for (index, code) in codes.iter().enumerate() {
             let mut layout = layout(*code, &mut details)?;
+            // Each list of metadata has entries only for certain types. A column must consume its entry even if it
+            // needs none.
             match layout.sql {
                 SqlType::Integer { ref mut is_unsigned, .. } => *is_unsigned = signs.next() == Some(true),
                 SqlType::Float | SqlType::Double | SqlType::Decimal { .. } | SqlType::Year => _ = signs.next(),
@@ -98,9 +112,11 @@ impl TableMap {
                     layout.collation = of_labels.next();
                 }
                 SqlType::Geometry => {
+                    // Only MariaDB lists a collation for a geometry.
                     if is_mariadb {
                         of_texts.next();
                     }
+                    // The geometry type 1 is POINT.
                     layout.sql = if fields[GEOMETRY_TYPES].packed() == Some(1) { SqlType::Point } else { layout.sql };
                 }
                 _ => {}
@@ -116,12 +132,14 @@ impl TableMap {
         }
 
         let mut key = numbers(fields[SIMPLE_KEY]);
+        // This field has pairs of a column and the length of its prefix.
         key.extend(numbers(fields[KEY_WITH_PREFIXES]).into_iter().step_by(2));
         let is_valid = key.iter().all(|index| *index < columns.len());
         let definition = Definition { name, columns, key, ..Definition::default() };
         is_valid.then(|| TableMap { layouts, definition, nullable: nullable.to_vec(), has_signs, has_charsets })
     }
 
+    /// Whether the names of the columns are known, from the event or from `complete`.
     pub(super) fn has_names(&self) -> bool {
         self.definition.columns.len() == self.layouts.len()
     }
@@ -133,7 +151,9 @@ impl TableMap {
                 SqlType::Integer { is_unsigned, .. } => !self.has_signs || is_unsigned == column.is_unsigned,
                 _ => true,
             };
+            // Without character sets in the event, each string looks binary, so the shape must have its character set.
             let has_charset = self.has_charsets || layout.sql != SqlType::Binary || !column.charset.is_empty();
+            // A family groups the types that the event cannot distinguish without metadata.
             column.sql().map(family) == Some(family(layout.sql)) && has_sign && has_charset
         };
         // The hidden columns of indexes come last. MariaDB's are 64-bit hashes.
@@ -174,6 +194,7 @@ impl TableMap {
                 }
             }
 
+            // A column beyond the shape is the hidden column of an index. Records leave out the names with this prefix.
             let name =
                 shape.columns.get(index).map_or_else(|| format!("!hidden!{index}"), |column| column.name.clone());
             let sql = layout.sql;
@@ -187,11 +208,13 @@ impl TableMap {
         Ok(())
     }
 
-    /// `known` has columns from the catalog. One with the same name and type adds what the event lacks.
+    /// The table's definition, with decoded labels and with lengths in characters. `known` has columns from the
+    /// catalog. One with the same name and type adds what the event lacks.
     pub(super) async fn define(&mut self, catalog: &mut Catalog, known: &[Column]) -> Result<Definition> {
         let mut definition = self.definition.clone();
         for (column, layout) in definition.columns.iter_mut().zip(&mut self.layouts) {
             if let Some(collation) = layout.collation {
+                // `width` is the most bytes of one character.
                 let (charset, width) = catalog.charset(collation).await?;
                 column.labels =
                     layout.labels.iter().map(|label| charset.decode(label).unwrap_or_default().to_string()).collect();
@@ -216,11 +239,14 @@ impl TableMap {
     }
 }
 
-/// Reads the details of a type code. It does not know signedness and character sets.
+/// Reads the details of a type code, which is MySQL's `enum_field_types`. It does not know signedness and character
+/// sets. Returns `None` for an unknown code.
 fn layout(code: u8, details: &mut Input<'_>) -> Option<Layout> {
     let mut byte = || details.byte().map(usize::from);
+    // The codes 140 and 141 are MariaDB's compressed BLOB and VARCHAR.
     let of = |sql, width| Layout { sql, width, is_compressed: matches!(code, 140 | 141), ..Layout::default() };
     let integer = |width| of(SqlType::Integer { width, is_unsigned: false }, width);
+    // A value's length takes two bytes if the column can hold more than 255.
     let string = |length| Layout { length: Some(length), ..of(SqlType::Text, 1 + usize::from(length > 255)) };
     Some(match code {
         1 => integer(1),
@@ -231,17 +257,21 @@ fn layout(code: u8, details: &mut Input<'_>) -> Option<Layout> {
         4 => of(SqlType::Float, byte()?),
         5 => of(SqlType::Double, byte()?),
         246 => of(SqlType::Decimal { precision: byte()?, scale: byte()? }, 0),
+        // A BIT has the bits beyond its whole bytes, and then the number of those bytes.
         16 => of(SqlType::Bit((byte()? + 8 * byte()?).min(64)), 0),
         13 => of(SqlType::Year, 0),
         10 | 14 => of(SqlType::Date, 0),
+        // The detail is the number of digits after the point.
         17 => of(SqlType::Timestamp(byte()?.min(6)), 0),
         18 => of(SqlType::DateTime(byte()?.min(6)), 0),
         19 => of(SqlType::Time(byte()?.min(6)), 0),
+        // VARCHAR has its length in two bytes. The next types have the width of their values' lengths.
         15 | 141 => string(byte()? | byte()? << 8),
         252 | 140 => of(SqlType::Text, byte()?),
         242 => of(SqlType::Vector, byte()?),
         245 => of(SqlType::Json, byte()?),
         255 => of(SqlType::Geometry, byte()?),
+        // CHAR, ENUM and SET share this code. The first detail is the real type.
         254 => match (byte()?, byte()?) {
             (247, width) => of(SqlType::Enum, width),
             (248, width) => of(SqlType::Set, width),

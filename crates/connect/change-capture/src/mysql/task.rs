@@ -16,13 +16,16 @@ use crate::incremental::{Queue, topic};
 pub(super) struct MySqlTask {
     host: Arc<dyn TaskHost>,
     batches: mpsc::Receiver<Result<SourceBatch>>,
+    /// Tells the check of the binlog's retention that the worker still takes batches.
     was_polled: Arc<AtomicBool>,
+    /// Passes the number of the last batch whose offset is stored to the capture.
     stored: watch::Sender<u64>,
     /// Dropping them closes the connections.
     background: JoinSet<()>,
 }
 
 impl MySqlTask {
+    /// Spawns the capture, which reads the database, and its background jobs.
     pub(super) async fn start(server: Arc<Server>, context: TaskContext) -> Result<MySqlTask> {
         let (stored, confirmed) = watch::channel(0);
         let (sender, batches) = mpsc::channel(1);
@@ -30,9 +33,12 @@ impl MySqlTask {
         let mut background = JoinSet::new();
         let TaskContext { connector, host, is_trial, .. } = context;
 
+        // A trial only shows sample records. So it uses no offset, reads no signals and does not stream.
         let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
+        // The queue has the tables that wait for an incremental snapshot, and the position in the signal topic.
         capture.queue =
             previous.as_ref().map(|offset| Queue::resume(offset, &connector.config)).transpose()?.unwrap_or_default();
+        // There is a position only if signals from Kafka are enabled.
         if let Some(position) = topic::start(&connector, capture.queue.topic.clone()).filter(|_| !is_trial) {
             let (sender, signals) = mpsc::channel(1);
             capture.queue.topic = Some(position.clone());
@@ -40,9 +46,11 @@ impl MySqlTask {
             background.spawn(topic::read(connector, host.clone(), position, sender));
         }
 
+        // An invalid offset fails the start. The capture parses the offset again for its own use.
         previous.as_ref().map(Offset::read).transpose()?;
         let was_polled = Arc::new(AtomicBool::new(false));
         if capture.settings.streams() && !is_trial {
+            // A weak sender lets the channel close when the capture ends.
             let waiting = capture.batches.downgrade();
             background.spawn(retention::watch(capture.server.clone(), host.clone(), waiting, was_polled.clone()));
         }
@@ -54,6 +62,7 @@ impl MySqlTask {
 
 #[async_trait]
 impl SourceTask for MySqlTask {
+    /// Waits for the next batch. It returns an empty one if the worker interrupts the wait.
     async fn poll(&mut self) -> Result<SourceBatch> {
         tokio::select! {
             biased;

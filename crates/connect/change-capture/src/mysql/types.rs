@@ -26,20 +26,25 @@ pub(super) struct Codec {
     charset: Charset,
     unit: Unit,
     binary: Binary,
+    /// Whether `enable.time.adjuster` moves the years 0 to 99 to the range from 1970 to 2069.
     adjusts_years: bool,
     compacts_json: bool,
 }
 
 impl Codec {
+    /// `is_boolean` says that a configured converter makes this TINYINT a boolean.
     pub(super) fn new(column: &Column, is_boolean: bool, config: &Config) -> Codec {
         let sql = column.sql;
         let mode = config.text("time.precision.mode");
         let binary = Binary::of(config);
+        // `time.precision.mode` chooses the unit by whether the type is a time of day, and by its digits after the
+        // point.
         let unit = match sql {
             SqlType::Time(digits) => Unit::of(mode, true, digits),
             SqlType::DateTime(digits) => Unit::of(mode, false, digits),
             _ => Unit::of(mode, false, 0),
         };
+
         let mut codec = Codec {
             schema: if is_boolean { Schema::of(Type::Boolean) } else { schema(column, unit, config) },
             charset: Charset::Utf8,
@@ -49,9 +54,15 @@ impl Codec {
             unit,
             binary,
         };
+
+        // Converters replace a null by its field's default. So a nullable column has one only under Debezium's class
+        // names.
         let default = column.default.as_ref().filter(|_| !column.is_optional || has_optional_defaults(config));
         let default = default.and_then(|text| {
+            // The default's text is UTF-8, so the codec gets the column's character set only afterwards. A loss is not
+            // reported.
             let value = codec.convert(&parse(sql, text)?, &mut None);
+            // A zero date does not fit the schema, so a required column gets the start of 1970 in its place.
             value.or_else(|| (!column.is_optional && text.starts_with("0000")).then(|| codec.zero()))
         });
         codec.schema = codec
@@ -72,6 +83,7 @@ impl Codec {
     }
 
     /// Returns `None` if the schema cannot hold the value.
+    /// If the conversion changes the value, `loss` gets the first such change.
     pub(super) fn convert(&self, cell: &Cell, loss: &mut Loss) -> Option<Value> {
         let mut note = |is_lost: bool, what| *loss = loss.or(is_lost.then_some(what));
         if let (Cell::Time(us) | Cell::DateTime(_, us), SqlType::Time(_) | SqlType::DateTime(_)) = (cell, self.sql) {
@@ -94,6 +106,7 @@ impl Codec {
                     note(*number > i64::MAX.into(), "become negative; set `bigint.unsigned.handling.mode=precise`");
                     Value::Int64(*number as i64)
                 }
+                // This is a BIGINT UNSIGNED as a decimal with the scale 0.
                 _ => values::small(*number, 0)?.into(),
             },
             (Cell::Float(number), _, Type::Float32) => Value::Float32(*number as f32),
@@ -110,11 +123,13 @@ impl Codec {
                     Value::Float64(text.parse().ok()?)
                 }
             },
+            // A TIME can be negative or longer than a day, but these two units hold only a time of day.
             (Cell::Time(us), ..) if matches!(self.unit, Unit::Connect | Unit::Iso) && !(0..DAY_US).contains(us) => {
                 return None;
             }
             (Cell::Time(us), SqlType::Time(_), _) => self.unit.time(*us)?,
             (Cell::DateTime(date, us), sql, _) => {
+                // This rejects an invalid date, such as 0000-00-00.
                 jiff::civil::Date::new(date.year as i16, date.month as i8, date.day as i8).ok()?;
                 let century = match date.year {
                     0..70 if self.adjusts_years => 2000,
@@ -128,6 +143,7 @@ impl Codec {
                     SqlType::DateTime(_) => self.unit.timestamp(&date, *us, 0)?,
                     // The start of 1970 stands for a zero or for the current time.
                     SqlType::Timestamp(_) if (date.year, date.month, date.day, *us) == (1970, 1, 1, 0) => {
+                        // With 0 digits, the text has only as many digits after the point as it needs.
                         Unit::Iso.timestamp(&date, 0, 0)?
                     }
                     SqlType::Timestamp(digits) => Unit::Iso.timestamp(&date, *us, digits)?,
@@ -138,6 +154,7 @@ impl Codec {
         })
     }
 
+    /// Converts a cell of bytes. Returns `None` if they are invalid for the type or the character set.
     fn bytes(&self, bytes: &Bytes) -> Option<Value> {
         Some(match self.sql {
             SqlType::Json if self.compacts_json => json::compact(std::str::from_utf8(bytes).ok()?).into(),
@@ -153,6 +170,8 @@ impl Codec {
                 // An SRID precedes little-endian WKB.
                 let srid = Value::from(Some(Input(bytes).le(4)? as i32).filter(|srid| *srid != 0));
                 let coordinate = |at| Some(Value::Float64(f64::from_bits(Input(bytes.get(at..)?).le(8)?)));
+                // The SRID takes 4 bytes, and WKB's byte order and type take 5, so a point's coordinates are at 9 and
+                // 17. The null is a geometry's `extensions`.
                 let values = match self.sql {
                     SqlType::Point => vec![coordinate(9)?, coordinate(17)?, bytes.slice(4..).into(), srid],
                     _ => vec![bytes.slice(4..).into(), srid, Value::Null],
@@ -164,6 +183,7 @@ impl Codec {
     }
 }
 
+/// Debezium's schema for a column, without optionality and default. `semantic` gives a schema one of Debezium's names.
 fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
     let decimal = |precision: usize, scale: usize| {
         Schema::of_logical(Logical::Decimal(scale as i32))
@@ -171,6 +191,7 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
     };
     let allowed = || Vec::from_iter(column.labels.iter().map(|label| label.replace(',', "\\,"))).join(",");
     match column.sql {
+        // An unsigned integer needs one more byte as a signed one. So 9 is BIGINT UNSIGNED, which has up to 20 digits.
         SqlType::Integer { width, is_unsigned } => match width + usize::from(is_unsigned) {
             1 if config.text("tinyint.handling.mode") == "int8" => Schema::of(Type::Int8),
             1 | 2 => Schema::of(Type::Int16),
@@ -178,6 +199,7 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
             9 if config.text("bigint.unsigned.handling.mode") == "precise" => decimal(20, 0),
             _ => Schema::of(Type::Int64),
         },
+        // A FLOAT with a declared scale, such as FLOAT(7,4), gets 64 bits.
         SqlType::Float if !column.declared.contains(',') => Schema::of(Type::Float32),
         SqlType::Float | SqlType::Double => Schema::of(Type::Float64),
         SqlType::Decimal { precision, scale } => match config.text("decimal.handling.mode") {
@@ -205,12 +227,15 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
 }
 
 /// The cell of a constant. Text stays UTF-8.
+/// Returns `None` if `text` is no value of this type.
 pub(super) fn parse(sql: SqlType, text: &str) -> Option<Cell> {
     let (whole, fraction) = text.trim_start_matches('-').split_once('.').unwrap_or((text.trim_start_matches('-'), ""));
     let mut parts = whole.split(['-', ' ', ':']).map(|part| part.parse::<u16>().ok().map(i64::from));
+    // Takes the next three numbers, of a date or of a time. Missing ones are 0.
     let mut three =
         || Some([parts.next().unwrap_or(Some(0))?, parts.next().unwrap_or(Some(0))?, parts.next().unwrap_or(Some(0))?]);
     let clock = |[hours, minutes, seconds]: [i64; 3]| {
+        // The format pads or truncates the fraction to six digits, which are microseconds.
         Some((hours * 3600 + minutes * 60 + seconds) * SECOND_US + format!("{fraction:0<6.6}").parse::<i64>().ok()?)
     };
     Some(match sql {

@@ -39,6 +39,7 @@ struct Known {
 }
 
 /// The catalog's new tables, which wait until the stream has reached the `end` of the binlog at that time.
+/// `time` is the latest creation time that it covers.
 struct Check {
     time: i64,
     created: Vec<(Name, i64)>,
@@ -51,6 +52,7 @@ pub(super) struct Unlogged {
     next_check: Instant,
 }
 
+/// The server's time, in seconds since 1970.
 async fn now(wire: &mut Wire) -> Result<i64> {
     let [time] = wire.row("SELECT UNIX_TIMESTAMP()").await?;
     time.parse().map_err(|_| malformed("a time"))
@@ -66,6 +68,7 @@ impl Unlogged {
         let stored = stored.and_then(|stored| serde_json::from_str::<Known>(stored.get(OFFSET_KEY)?.as_str()?).ok());
         let known = match stored.filter(|known| known.server_id == server_id) {
             Some(known) => known,
+            // Without stored times for this server, only the tables that are created from now on are checked.
             None => Known { server_id, checked: now(&mut capture.catalog.wire).await?, logged: BTreeMap::new() },
         };
         Ok(Some(Unlogged { known, pending: None, next_check: Instant::now() }))
@@ -85,13 +88,16 @@ impl Unlogged {
 }
 
 /// Reports a captured table once if no statement explains its creation time. The stream must have passed that time.
+/// With `auto.repair`, the report causes a new read of the table.
 pub(super) async fn examine(capture: &mut Capture, name: &Name, created: i64) -> Result<()> {
     let Some(unlogged) = &mut capture.unlogged else { return Ok(()) };
+    // The stored name is the one that the server compares, by `lower_case_table_names`.
     let stored = capture.server.stored_name(name.clone());
     let Known { checked, logged, .. } = &unlogged.known;
     if created <= *checked || logged.get(&stored.to_string()).is_some_and(|time| created <= *time) {
         return Ok(());
     }
+    // The entry keeps later calls from reporting the same creation again.
     unlogged.note(&stored, created);
     capture.report(name, Cause::new(Effect::Differs, name, "DDL", MESSAGE)).await
 }
@@ -119,12 +125,15 @@ pub(super) async fn poll(capture: &mut Capture, position: &Position) -> Result<(
         unlogged.pending = Some(Check { time, created, end: server.end(&mut catalog.wire).await? });
     }
 
+    // A statement that explains a creation time is in the binlog before the check's `end`, so the check waits for the
+    // stream.
     let Some(check) = unlogged.pending.take_if(|check| position.order() >= check.end.order()) else { return Ok(()) };
     for (name, created) in &check.created {
         examine(capture, name, *created).await?;
     }
     if let Some(Unlogged { known, .. }) = &mut capture.unlogged {
         known.checked = check.created.iter().map(|(_, created)| *created).fold(known.checked, i64::max);
+        // An earlier statement cannot explain the creation times that later checks find.
         known.logged.retain(|_, time| *time > check.time);
     }
     Ok(())

@@ -17,6 +17,7 @@ use super::wire::{Wire, code, if_available};
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 /// The pauses while other sessions finish their statements.
 pub(super) const WAITS_MS: [u64; 7] = [0, 1, 4, 15, 60, 120, 200];
+/// Lists the statements that are committing. It leaves out the threads that send the binlog.
 const COMMITTING: &str = "SELECT thread_id, event_id FROM performance_schema.threads
     LEFT JOIN performance_schema.events_statements_current USING (thread_id)
     WHERE processlist_command NOT LIKE 'Binlog%'
@@ -26,6 +27,7 @@ pub(super) struct View {
     pub wire: Wire,
     pub offset: Offset,
     pub tables: Vec<Name>,
+    /// When the partitioned tables were built. A later rebuild would hide their rows from the view.
     pub built: BuildTimes,
     /// Whether it can include changes after `offset`.
     pub may_be_ahead: bool,
@@ -36,7 +38,7 @@ pub(super) struct View {
 /// Whether a view may block commits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Locking {
-    /// For a trial.
+    /// For a trial, which only shows sample records.
     Never,
     AsConfigured,
     /// The task made no progress after the last lock. A persistent error must not block the server at each restart.
@@ -44,6 +46,7 @@ pub(super) enum Locking {
 }
 
 impl View {
+    /// Opens the transaction, and finds the offset at which the stream continues after it.
     pub(super) async fn open(server: &Server, catalog: &mut Catalog, locking: Locking) -> Result<View> {
         let settings = &server.settings;
         let mut wire = server.connect().await?;
@@ -53,12 +56,15 @@ impl View {
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
         let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
 
+        // The tables are listed before and after the view begins. If both lists are equal, they are the view's tables.
         let before = catalog.tables().await?;
         let built = build_times(server, &mut wire, None).await?;
+        // Without a lock, a safe position needs GTIDs, or the means to wait for the commits in progress.
         let avoids_lock = wants_lock
             && locking == Locking::IfUnavoidable
             && (server.has_gtids || commits_have_ended(server, &mut wire).await.is_ok());
-        let mut lock = if wants_lock && !avoids_lock { lock(server, &before, true).await? } else { None };
+        let may_flush = true;
+        let mut lock = if wants_lock && !avoids_lock { lock(server, &before, may_flush).await? } else { None };
         if wants_lock && !avoids_lock && lock.is_none() {
             let message = "the snapshot started without a lock, so the stream may repeat some of its changes; it needs \
                 the privilege RELOAD or LOCK TABLES, and no long statement in progress";
@@ -67,18 +73,23 @@ impl View {
 
         let mut may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
         let mut offset = Offset::default();
+        // MySQL does not report a view's position, so the offset is read before the view begins.
         if !server.is_mariadb {
             let end = server.end(&mut wire).await?;
             offset = server.offset_at(&mut wire, end).await?;
+            // Without GTIDs, the position can be past commits that are not visible yet. Both the view and the stream
+            // would lack them.
             if lock.is_none() && !server.has_gtids && !commits_have_ended(server, &mut wire).await? {
                 return Err(Error::failed("the snapshot cannot start while a commit is waiting"));
             }
         }
 
         let position = begin(server, &mut wire).await?;
+        // Once the view exists, commits can continue. Only `extended` keeps the lock for the whole snapshot.
         if let Some(mut lock) = lock.take_if(|_| mode != "extended") {
             lock.query("UNLOCK TABLES").await?;
         }
+        // If nothing was committed while the view began, the offset is exact even without a lock.
         if avoids_lock && !server.is_mariadb {
             let end = server.end(&mut wire).await?;
             may_be_ahead &= server.offset_at(&mut wire, end).await? != offset;
@@ -119,19 +130,23 @@ pub(super) async fn begin(server: &Server, wire: &mut Wire) -> Result<Option<Pos
 
 /// Blocks commits to `tables` on a new connection, if the user may and the lock comes in time. With `may_flush`, it
 /// prefers to block all commits on the server.
+/// The lock lasts until the returned connection releases it or closes.
 pub(super) async fn lock(server: &Server, tables: &[Name], may_flush: bool) -> Result<Option<Wire>> {
     let mut wire = server.connect().await?;
     let seconds = server.settings.config.count("snapshot.lock.timeout.ms").div_ceil(1000);
     wire.query(&format!("SET lock_wait_timeout = {}", seconds.max(1))).await?;
     // A flush behind a long statement blocks that table until the statement ends, even after the flush has timed out.
     let is_calm = may_flush && rows_vanish(&mut wire, "SHOW OPEN TABLES WHERE in_use > 0").await?;
+    // So the global lock is tried only if the tables in use become free. LOCK TABLES is the fallback.
     let list = Vec::from_iter(tables.iter().map(|name| name.sql() + " READ")).join(", ");
     for sql in
         ["FLUSH TABLES WITH READ LOCK".to_owned(), format!("LOCK TABLES {list}")].iter().skip(usize::from(!is_calm))
     {
         match if_available(wire.query(sql).await) {
             Ok(Some(_)) => return Ok(Some(wire)),
+            // The user lacks the privilege for this statement.
             Ok(None) => {}
+            // A lock wait timeout or a deadlock.
             Err(error) if matches!(code(&error), Some(1205 | 1213)) => break,
             Err(error) => return Err(error),
         }
@@ -140,8 +155,10 @@ pub(super) async fn lock(server: &Server, tables: &[Name], may_flush: bool) -> R
 }
 
 /// Waits a moment for MySQL's commits in progress. After that, a new view sees all that the binlog had before.
+/// Returns false if a commit is still waiting, and fails if the server cannot show the commits.
 pub(super) async fn commits_have_ended(server: &Server, wire: &mut Wire) -> Result<bool> {
     let has_ended = if_available(rows_vanish(wire, COMMITTING).await)?;
+    // With `performance_schema` off, the query succeeds but shows nothing.
     has_ended.filter(|_| server.variable("performance_schema") == "ON").ok_or_else(|| {
         Error::fatal("a snapshot without a lock needs gtid_mode = ON, or performance_schema = ON and SELECT on it")
     })

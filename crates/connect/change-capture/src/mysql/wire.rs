@@ -25,6 +25,7 @@ pub(super) struct Wire {
     /// How long a read may wait. TCP keepalive finds a dead host earlier.
     pub timeout: Duration,
     buffer: BytesMut,
+    /// The bytes of the current frame that `piece` has not returned yet.
     frame_left: usize,
     has_next_frame: bool,
 }
@@ -35,8 +36,10 @@ impl Wire {
         Wire { socket, sequence, timeout, buffer: BytesMut::new(), frame_left: 0, has_next_frame: false }
     }
 
+    /// Reads from the socket until the buffer has `count` bytes.
     async fn fill(&mut self, count: usize) -> Result<()> {
         while self.buffer.len() < count {
+            // The buffer shrinks as pieces are split off. It is renewed before the reads become very small.
             if self.buffer.capacity() < count.max(READ_BYTES / 16) {
                 self.buffer.reserve(count.max(READ_BYTES));
             }
@@ -55,14 +58,17 @@ impl Wire {
         matches!(self.fill(1).now_or_never(), Some(Ok(())))
     }
 
+    /// Whether a part of the current packet is still unread.
     pub(super) fn is_in_packet(&self) -> bool {
         self.frame_left > 0 || self.has_next_frame
     }
 
     /// The next part of the current packet, or the first part of the next.
+    /// The server's error packet becomes an error.
     pub(super) async fn piece(&mut self) -> Result<Bytes> {
         let is_first = !self.is_in_packet();
         if self.frame_left == 0 {
+            // A frame starts with 3 bytes of length and its sequence number.
             self.fill(4).await?;
             self.frame_left = self.buffer.get_uint_le(3) as usize;
             self.sequence = self.buffer.get_u8().wrapping_add(1);
@@ -73,6 +79,8 @@ impl Wire {
         self.frame_left -= count;
         let piece = self.buffer.split_to(count).freeze();
         match &piece[..] {
+            // An error packet has 0xff, the error number, an optional `#` with the SQLSTATE, and the message. `code`
+            // parses the number from this text.
             [0xff, low, high, b'#', _, _, _, _, _, message @ ..] | [0xff, low, high, message @ ..] if is_first => {
                 Err(Error::failed(format!("{} (error {})", text(message), u16::from_le_bytes([*low, *high]))))
             }
@@ -102,7 +110,9 @@ impl Wire {
     }
 
     /// The next packet of a list of columns or rows.
+    /// It returns `None` at the EOF packet that ends the list.
     pub(super) async fn item(&mut self) -> Result<Option<Bytes>> {
+        // A row can start with 0xfe too, as the marker of an 8-byte length, but it then has at least 9 bytes.
         Ok(Some(self.packet().await?).filter(|packet| packet.first() != Some(&0xfe) || packet.len() >= 9))
     }
 
@@ -115,6 +125,7 @@ impl Wire {
         self.socket.flush().await.map_err(lost)
     }
 
+    /// Sends a command. Each one starts the sequence numbers again.
     pub(super) async fn command(&mut self, code: u8, body: &[u8]) -> Result<()> {
         self.sequence = 0;
         self.send(&[&[code], body].concat()).await
@@ -126,6 +137,7 @@ impl Wire {
         for packet in self.query(sql).await? {
             let mut input = Input(&packet);
             rows.push(std::array::from_fn(|_| match input.0.first() {
+                // The byte 0xfb is a null.
                 Some(0xfb) => input.byte().map(|_| String::new()).unwrap_or_default(),
                 _ => input.string().map(text).unwrap_or_default(),
             }));
@@ -142,6 +154,8 @@ impl Wire {
     pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<Bytes>> {
         self.command(COM_QUERY, sql.as_bytes()).await?;
         let mut rows = Vec::new();
+        // An OK packet starts with 0, and has no rows. Otherwise the definitions of the columns come first, and are
+        // skipped.
         if self.packet().await?.first() != Some(&0) {
             while self.item().await?.is_some() {}
             while let Some(row) = self.item().await? {
@@ -164,6 +178,8 @@ pub(super) fn code(error: &Error) -> Option<u16> {
 /// `None` if the statement's syntax, table or column is unknown to the server, or the user lacks a privilege.
 pub(super) fn if_available<T>(outcome: Result<T>) -> Result<Option<T>> {
     match outcome {
+        // Missing privileges are 1044, 1045, 1142 and 1227. An unknown database, column or table is 1049, 1054 or 1146,
+        // and a syntax error is 1064.
         Err(error) if matches!(code(&error), Some(1044 | 1045 | 1049 | 1054 | 1064 | 1142 | 1146 | 1227)) => Ok(None),
         outcome => outcome.map(Some),
     }
@@ -173,6 +189,7 @@ pub(super) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// Text as an SQL literal. Hex needs no escapes, so it is safe in every SQL mode.
 pub(super) fn literal(text: &str) -> String {
     format!("_utf8mb4 x'{}'", hex(text.as_bytes()))
 }

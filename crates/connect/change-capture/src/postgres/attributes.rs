@@ -31,6 +31,7 @@ pub(super) struct Attribute {
 }
 
 /// By table. Without a streamed transaction, all changes count as older ones.
+/// `xid` is the id of the streamed transaction.
 pub(super) async fn read(catalog: &Catalog, tables: &[u32], xid: Option<u32>) -> Result<HashMap<u32, Vec<Attribute>>> {
     let mut found: HashMap<u32, Vec<Attribute>> = HashMap::new();
     for row in catalog.query(ATTRIBUTES, &[&tables, &xid.map(|xid| xid.to_string())]).await? {
@@ -65,6 +66,8 @@ impl From<Names> for Numbers {
 impl Attribute {
     /// Whether the stream has already shown the table without this column.
     fn is_gone(&self, previous: &Numbers) -> bool {
+        // Columns are added with rising numbers. So if the last message had a higher one, this column was added before
+        // it.
         let is_passed = previous.names.last_key_value().is_some_and(|(last, _)| self.number < *last);
         let may_be_there = previous.names.contains_key(&self.number) || previous.candidates.contains(&self.number);
         self.name.is_none() && is_passed && !may_be_there
@@ -72,6 +75,7 @@ impl Attribute {
 }
 
 /// The numbers of columns that have the catalog's present names.
+/// It is `None` if the catalog lacks one of the names.
 pub(super) fn by_name(columns: &[&str], attributes: &[Attribute]) -> Option<Names> {
     let number = |name: &str| {
         attributes.iter().find(|attribute| attribute.name.as_deref() == Some(name)).map(|attribute| attribute.number)
@@ -84,6 +88,7 @@ pub(super) fn number(columns: &[&str], attributes: &[Attribute], previous: &Numb
     // A higher transaction id can be a savepoint's or can have committed first, so it says nothing about the order. If
     // nothing fits, a transaction with a lower id has committed later.
     let found = possible(columns, attributes, previous, |attribute| attribute.is_older);
+    // The second attempt treats no attribute as settled. If that fails too, each column can have any number.
     let found = found.or_else(|| possible(columns, attributes, previous, |_| false));
     found.unwrap_or_else(|| Numbers {
         unknown: columns.iter().map(|name| (*name).to_owned()).collect(),
@@ -94,6 +99,7 @@ pub(super) fn number(columns: &[&str], attributes: &[Attribute], previous: &Numb
 
 /// Whether `numbers` also hold if a migration with a lower transaction id has committed after the message.
 pub(super) fn is_safe(numbers: &Numbers, columns: &[&str], attributes: &[Attribute], previous: &Numbers) -> bool {
+    // This check trusts `is_older` only for an attribute whose name is still that of the last message.
     let is_untouched = |attribute: &Attribute| {
         attribute.is_older
             && attribute.name.is_some()
@@ -102,7 +108,11 @@ pub(super) fn is_safe(numbers: &Numbers, columns: &[&str], attributes: &[Attribu
     possible(columns, attributes, previous, is_untouched).is_none_or(|found| found == *numbers)
 }
 
-/// A settled attribute has its present name in the message, or the one that it had in the last message.
+/// The numbers on which all possible assignments of `attributes` to `columns` agree, or `None` if there is no
+/// assignment.
+///
+/// A settled attribute has its present name in the message, or the one that it had in the last message. Any other can
+/// have had any name.
 fn possible(
     columns: &[&str],
     attributes: &[Attribute],
@@ -116,6 +126,7 @@ fn possible(
             is_settled(attribute) || attribute.is_gone(previous) || attribute.is_generated && known.is_none();
         attribute.name.as_deref() == Some(name) || known.is_some_and(|known| known == name) || !is_fixed
     };
+    // The message can lack an attribute that is dropped or generated, or that may have been added after it.
     let may_lack = |attribute: &Attribute, is_last: bool| {
         let may_be_newer = is_last && !previous.names.contains_key(&attribute.number);
         attribute.name.is_none() || attribute.is_generated || may_be_newer
@@ -137,6 +148,7 @@ fn possible(
 }
 
 /// For each column, its numbers in all assignments that keep the order. `may_lack` also receives whether the attribute
+/// The result is `None` if there is no assignment. `may_be` says whether an attribute can be the column with a name.
 /// follows the last column.
 fn assign(
     columns: &[&str],
@@ -145,6 +157,7 @@ fn assign(
     may_lack: impl Fn(&Attribute, bool) -> bool,
 ) -> Option<Vec<Vec<i16>>> {
     // A state is the number of assigned columns, and that of skipped attributes. Each step takes the next attribute.
+    // Each assignment skips exactly this many attributes.
     let absent = attributes.len().checked_sub(columns.len())?;
     let uses = |column: usize, skipped: usize| {
         column < columns.len() && may_be(&attributes[column + skipped], columns[column])
@@ -153,6 +166,8 @@ fn assign(
         skipped < absent && may_lack(&attributes[column + skipped], column == columns.len())
     };
 
+    // The backward pass finds the states from which an assignment can be completed. The tables have a spare row and
+    // column, so that a step beyond the last state needs no bounds check.
     let mut can_end = vec![vec![false; absent + 2]; columns.len() + 2];
     can_end[columns.len()][absent] = true;
     for column in (0..=columns.len()).rev() {
@@ -162,6 +177,8 @@ fn assign(
         }
     }
 
+    // The forward pass finds the reachable states. A step from one of them is part of an assignment if that can be
+    // completed.
     let mut found = vec![Vec::new(); columns.len()];
     let mut is_reached = vec![vec![false; absent + 2]; columns.len() + 2];
     is_reached[0][0] = true;

@@ -24,7 +24,9 @@ pub(super) struct Unread {
 
 impl Unread {
     /// Whether the snapshot will read a row with the key of `cells`.
+    /// `oid` identifies `table`.
     pub(super) async fn contains(&self, oid: u32, table: &Table, cells: &[Cell], catalog: &Catalog) -> Result<bool> {
+        // Any table other than the partly read one is either read completely or not at all.
         let Some((cursor, key)) = self.split.as_ref().filter(|(cursor, _)| cursor.table == oid) else {
             return Ok(self.tables.contains(&oid));
         };
@@ -41,6 +43,7 @@ impl Unread {
     }
 }
 
+/// The values of a key as numbers, if all its columns are integers. Such keys can be compared without a query.
 fn integers(key: &UniqueKey, values: &[&str]) -> Option<Vec<i64>> {
     let is_integer = |kind: &String| matches!(kind.as_str(), "smallint" | "integer" | "bigint");
     key.types.iter().zip(values).map(|(kind, value)| value.parse().ok().filter(|_| is_integer(kind))).collect()

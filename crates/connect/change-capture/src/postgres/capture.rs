@@ -1,4 +1,8 @@
 //! The work of a task, in order: publication, slot, backlog, snapshot, stream. It sends batches to `poll`.
+//!
+//! The backlog is the part of the stream before a resumed snapshot. The queue has the tables that wait for an
+//! incremental snapshot. The `report` functions record that copies of a table may differ from it: with `auto.repair`
+//! the table is then read again, and otherwise the user is alerted.
 
 use std::sync::Arc;
 
@@ -52,6 +56,7 @@ pub(super) struct Capture {
     /// The input since the last batch. The batch's records may keep all of it in memory.
     pub batch_bytes: usize,
     pub last_flush: Instant,
+    /// Finds DDL that changes rows without events, by comparing fingerprints of the tables.
     pub drift: Drift,
     pub repairs: Repairs,
     /// The signals from Kafka.
@@ -65,8 +70,10 @@ pub(super) struct Capture {
     pub columns: KnownColumns,
     /// With `auto.repair`, the end of the WAL when the task resumed. An earlier run may have written the changes before it.
     pub repeats_until: Option<Lsn>,
+    /// The patterns of the lists that select nothing so far.
     unmatched: Unmatched,
     queue: Queue,
+    /// The queue as the offset stores it.
     queue_text: Option<String>,
     has_queue_changed: bool,
     topics: Topics,
@@ -111,6 +118,8 @@ impl Capture {
         })
     }
 
+    /// Runs until an error, which it sends to the task. After a snapshot without a stream, it keeps the channel open,
+    /// because the task takes a closed channel for a failure.
     pub(super) async fn run(mut self, start: Start) {
         let checked = self.check_lists(&start).await;
         let outcome = match start {
@@ -130,6 +139,7 @@ impl Capture {
     /// A slot decodes with the catalog of its time. So it never passes a change from while the publication was missing,
     /// and the server keeps reporting that publication as missing after a restart has created it again.
     fn explain_missing_publication(&self, mut error: Error) -> Error {
+        // SQLSTATE 42704 is an undefined object.
         if error.message.contains("publication \"") && error.message.contains("(SQLSTATE 42704)") {
             error.message += &format!(
                 "; rows have changed while it was dropped, and the slot cannot pass them even if it exists again; run \
@@ -150,8 +160,10 @@ impl Capture {
             |table: &Listed| Names::new(&table.schema, &table.name, columns.get(&table.oid).into_iter().flatten());
         let all = Vec::from_iter(captured.iter().map(names));
         self.unmatched = Unmatched::find(config, "schema", &all)?;
+        // This remembers the excluded and masked columns, so that other columns with the same names get a warning.
         coverage::note_hidden(&settings.selection, &all)?;
 
+        // Each offset stores the lists and the settings that format values, so that the next start can compare them.
         self.details.insert(coverage::OFFSET_KEY.to_owned(), coverage::lists(config, "schema").into());
         self.details.extend(formats::encode(config)?.map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
         if let Some(previous) = self.previous.as_ref().filter(|_| self.repairs.is_automatic()) {
@@ -160,12 +172,14 @@ impl Capture {
             self.has_queue_changed = true;
         }
 
+        // A start with a new slot has no earlier snapshot that could lack a table.
         let progress = match start {
             Start::Continue(offset, _) => offset.snapshot.as_ref(),
             Start::SnapshotOnly(progress) => Some(progress),
             Start::Finished => None,
             Start::NewSlot(_) => return Ok(()),
         };
+        // The check applies only if the connector takes a snapshot, and does not repeat it at each start.
         let keeps_snapshot = settings.takes_snapshot() && settings.snapshot_mode() != "always";
         let Some(previous) = self.previous.as_ref().filter(|_| keeps_snapshot) else { return Ok(()) };
 
@@ -183,6 +197,7 @@ impl Capture {
         Ok(())
     }
 
+    /// Stores the publication's OID in the offset, and reports a gap if the publication was dropped and created again.
     async fn check_publication(&mut self) -> Result<()> {
         let rows = self
             .catalog
@@ -190,27 +205,33 @@ impl Capture {
             .await?;
         let Some(oid) = rows.first().map(|row| get::<u32>(row, 0)).transpose()? else { return Ok(()) };
         let stored = self.previous.as_ref().and_then(|offset| offset.get(PUBLICATION_KEY)?.as_u64());
+        // An older server fails the stream in that case, so it needs no report.
         if self.catalog.version >= SILENT_PUBLICATION_VERSION && stored.is_some_and(|stored| stored != u64::from(oid)) {
             let message = "the publication was replaced, and the stream lacks any changes from before it existed; take a snapshot";
             self.report_gap(Some(Gap { subject: "publication", message: message.to_owned(), starts_again: false }))
                 .await?;
         }
+        // Another publication selects other transactions, so the stored commit cannot serve to detect a restore.
         self.last_commit.take_if(|_| stored != Some(oid.into()));
         self.details.insert(PUBLICATION_KEY.to_owned(), oid.into());
         Ok(())
     }
 
+    /// Takes a snapshot without a slot. No stream follows, so the offset after it is not needed.
     async fn snapshot_only(&mut self, progress: Progress) -> Result<()> {
         Snapshot::open(self, None, progress).await?.run(self).await.map(drop)
     }
 
+    /// Replaces any slot by a new one, takes the snapshot that it exports, and then streams.
     async fn start_new(&mut self, gap: Option<Gap>) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
+        // There is no earlier offset whose fingerprints or column ids still apply.
         self.start_watching(None).await?;
         self.report_loss().await?;
         let reads_again = self.report_gap(gap).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
+
         slot::remove(&self.catalog, self.settings.slot()).await?;
         self.set_phase("creating the slot");
         let exported = slot::create(&self.settings).await?;
@@ -220,11 +241,15 @@ impl Capture {
             self.set_phase("snapshot");
             offset = snapshot.run(self).await?;
         } else {
+            // This closes the connection that keeps the exported snapshot.
             drop(exported);
         }
-        self.stream(offset, None).await
+        let last_commit = None;
+        self.stream(offset, last_commit).await
     }
 
+    /// Continues in the existing slot. If a snapshot is unfinished or always wanted, the backlog and that snapshot come
+    /// first.
     async fn resume(&mut self, mut offset: Offset, gap: Option<Gap>) -> Result<()> {
         self.publish().await?;
         self.start_watching(self.previous.clone()).await?;
@@ -241,6 +266,7 @@ impl Capture {
             return self.stream(offset, last_commit).await;
         }
 
+        // The first snapshot has ended with its connection. A temporary slot exports a new one at a known position.
         self.set_phase("creating a temporary slot");
         let exported = slot::export_now(&self.settings, &self.events.run_id).await?;
         let snapshot = Snapshot::open(self, Some(exported), offset.snapshot.clone().unwrap_or_default()).await?;
@@ -257,22 +283,29 @@ impl Capture {
 
         self.set_phase("snapshot");
         let offset = snapshot.run(self).await?;
-        self.stream(offset, None).await
+        let last_commit = None;
+        self.stream(offset, last_commit).await
     }
 
+    /// Streams until an error. `last_commit` is the end of the previous transaction, for `source.sequence`.
     async fn stream(&mut self, offset: Offset, last_commit: Option<Lsn>) -> Result<()> {
         self.set_phase("streaming");
         self.flush(&offset).await?;
-        Stream::new(self, offset, last_commit, None).await?.run().await
+        let backlog = None;
+        Stream::new(self, offset, last_commit, backlog).await?.run().await
     }
 
     fn set_phase(&self, phase: &str) {
         self.host.set_detail("phase", phase.into());
     }
 
+    /// Creates or extends the publication, and warns of what the stream will lack.
     async fn publish(&mut self) -> Result<()> {
+        // The inner error says that the statements would make PostgreSQL reject the application's updates.
         let statements = publication::plan(&self.catalog, &self.settings).await??;
         let is_new = publication::find(&self.catalog, self.settings.publication()).await?.is_none();
+        // The guard is an event trigger that keeps a replica identity on published tables. It must precede the
+        // publication.
         let trigger = guard::apply(&self.catalog, &self.settings, is_new).await?;
         self.host.set_detail("event_trigger", trigger.into());
 
@@ -299,12 +332,14 @@ impl Capture {
             tracing::warn!(tables, "the publication does not report changes of these captured tables");
         }
         self.host.set_detail("unpublished_tables", unpublished.into());
+        // Only the error matters. A missing or unpublished signal table does not stop the capture.
         if let Err(error) = signals::table(&self.catalog, &self.settings).await {
             self.settings.config.warnings().warn(incremental::SIGNAL_TABLE, error);
         }
         Ok(())
     }
 
+    /// The captured tables, under the names that their events have.
     pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
         publication::streamed(&self.catalog, &self.settings).await
     }
@@ -331,6 +366,7 @@ impl Capture {
     }
 
     /// Returns whether `auto.repair` reads all tables, which replaces a new snapshot.
+    /// A gap is a range of changes that the slot no longer has.
     async fn report_gap(&mut self, gap: Option<Gap>) -> Result<bool> {
         let Some(gap) = gap else { return Ok(false) };
         let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
@@ -338,6 +374,8 @@ impl Capture {
         self.repairs.report_gap(&mut self.queue, &self.settings.selection, &captured, &gap)
     }
 
+    /// Reports all captured tables, once, after a restore or failover of the Kafka cluster, which may have lost their
+    /// records.
     async fn report_loss(&mut self) -> Result<()> {
         let Some(loss_id) = self.host.loss_id() else { return Ok(()) };
         // The loss may have taken the offset too. The slot then shows that the connector is not new.
@@ -349,22 +387,26 @@ impl Capture {
         Ok(())
     }
 
+    /// Reports a table without a key whose records may be repeated, so that its copies have rows twice.
     pub(super) fn report_keyless_repeats(&mut self, table: &str) {
         self.mark_changed();
         self.repairs.report_repeats(&mut self.queue, table);
     }
 
+    /// Reports a table that was dropped or renamed.
     pub(super) fn report_gone(&mut self, table: &str, cause: &Cause) {
         self.mark_changed();
         self.repairs.report_gone(&mut self.queue, table, cause);
     }
 
+    /// Reports a table that has appeared, if its copies may have the rows of an earlier table with that name.
     pub(super) fn report_new(&mut self, table: &str) {
         self.repairs.report_new(&mut self.queue, table);
     }
 
     /// Starts the reads that `auto.repair` has found to be due, if it is time for them.
     pub(super) async fn schedule_repairs(&mut self) -> Result<()> {
+        // A topic that was deleted and created again lacks the earlier rows of its table.
         let recreated = self.host.take_recreated_topics();
         if !recreated.is_empty() {
             let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
@@ -377,6 +419,7 @@ impl Capture {
         }
         // Otherwise a late fingerprint of a change that the stream has shown would cause a second read.
         Box::pin(self.observe_now()).await?;
+        // The observation may have found new DDL, which delays the reads again.
         if !self.repairs.is_ready(&self.queue) {
             return Ok(());
         }
@@ -385,10 +428,12 @@ impl Capture {
         self.repairs.schedule(&mut self.queue, &self.settings.selection, &captured)
     }
 
+    /// Builds a table's schemas. It fails if another table has the same topic.
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
         let names =
             Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|column| &column.name));
+        // This withdraws the warnings of the patterns that select this table.
         self.unmatched.note(&names, &self.settings.config);
         let ids = self.columns.ids(&definition);
         Table::new(definition, ids, &self.settings, &self.events)
@@ -418,6 +463,7 @@ impl Capture {
         written.extend(self.last_commit.map(|commit| (incarnation::COMMIT_KEY.to_owned(), commit.0.into())));
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
 
+        // The worker returns the ticket when it has stored the offset, and the slot may then advance to that position.
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.records, Vec::with_capacity(count)),
             offsets: vec![(offset::partition(self.settings.prefix()), Some(written))],
@@ -431,6 +477,7 @@ impl Capture {
     }
 }
 
+/// Fails if two tables would share a topic.
 pub(super) fn add_topics(topics: &mut Topics, tables: &[Listed], settings: &Settings) -> Result<(), ConfigError> {
     tables.iter().try_for_each(|table| topics.add(Some(table.oid), &table.schema, &table.name, &settings.config))
 }

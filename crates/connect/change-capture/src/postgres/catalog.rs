@@ -76,6 +76,7 @@ pub(super) struct Listed {
     pub is_logged: bool,
     /// The partitioned tables that contain it.
     pub ancestors: Vec<u32>,
+    /// Whether it has a usable replica identity, which PostgreSQL needs to publish updates and deletes.
     pub has_identity: bool,
     pub estimated_rows: i64,
     pub has_full_identity: bool,
@@ -124,6 +125,8 @@ impl Column {
     pub(super) fn widen(&mut self, current: SqlType, cell: &Cell) {
         self.is_optional |= *cell == Cell::Null;
         let SqlType::Enum(labels) = &mut self.sql else { return };
+        // The catalog's labels come first, in their order. The earlier ones and that of `cell` are added if it lacks
+        // them.
         let earlier = match current {
             SqlType::Enum(current) => std::mem::replace(labels, current),
             _ => Vec::new(),
@@ -276,6 +279,7 @@ impl Catalog {
         let rows = self.query(COLUMNS, &[&table.oid]).await?;
         let mut columns = Vec::new();
         for row in &rows {
+            // `kind` is `attgenerated`, which is empty for an ordinary column.
             let (name, kind): (String, String) = (get(row, 0)?, get(row, 5)?);
             if only.map_or(kind.is_empty() || !omitted.contains(&kind), |names| names.contains(&name)) {
                 columns.push(RelationColumn {
@@ -288,6 +292,7 @@ impl Catalog {
         }
         let schema = table.schema.clone();
         let name = table.name.clone();
+        // A query returns whole rows, so the table is described as if its replica identity were full (`f`).
         let relation = Relation { oid: table.oid, schema, name, identity: b'f', columns };
         let mut definition = self.complete(&relation, &rows).await?;
         // The publication may omit the primary key. The stream then has the replica identity as its key.
@@ -304,7 +309,10 @@ impl Catalog {
         self.complete(relation, &rows).await
     }
 
+    /// Combines the columns of `relation` with the table's `rows` of the query `COLUMNS`. These are empty if it was
+    /// dropped.
     async fn complete(&mut self, relation: &Relation, rows: &[Row]) -> Result<Definition> {
+        // By name: whether the column is required, and its default.
         let known = |row: &Row| Ok((get(row, 0)?, (get(row, 3)?, get(row, 4)?)));
         let mut known: HashMap<String, (bool, Option<String>)> = rows.iter().map(known).collect::<Result<_>>()?;
         let mut columns = Vec::with_capacity(relation.columns.len());
@@ -316,12 +324,15 @@ impl Catalog {
             columns.push(Column {
                 name: column.name.clone(),
                 sql,
+                // The modifier is negative if the column has none of its own, such as a length.
                 modifier: if column.modifier < 0 { domain_modifier } else { column.modifier },
                 is_optional: !is_required,
                 default,
                 is_identity: column.is_identity,
             });
         }
+
+        // The names that are left in `known` are not in the stream. Column 5 is empty unless the column is generated.
         let mut unpublished = Vec::new();
         for row in rows {
             let name: String = get(row, 0)?;
@@ -329,11 +340,14 @@ impl Catalog {
                 unpublished.push(name);
             }
         }
+
         let keys = self.unique_keys(relation.oid).await?;
+        // The default replica identity (`d`) is the primary key, and `i` is a chosen index.
         let identity = keys.iter().find(|key| match relation.identity {
             b'd' => key.is_primary,
             kind => kind == b'i' && key.is_replica_identity,
         });
+
         let ancestors: Vec<String> = if rows.is_empty() {
             // The table has been dropped since. A partition's name usually starts with that of its root.
             let roots = relation.name.match_indices('_').map(|(end, _)| &relation.name[..end]);
@@ -365,13 +379,17 @@ impl Catalog {
         }
         let rows = self.query(TYPE, &[&oid]).await?;
         // The type was dropped after the change. Its values are still available as text.
+        // The modifier -1 stands for none.
         let Some(row) = rows.first() else { return Ok((SqlType::Named("text".to_owned()), -1)) };
+        // `typtype` is `d` for a domain, `e` for an enum, `b` for a base type and `r` for a range. The recursion needs
+        // boxes.
         let resolved = match get::<String>(row, 1)?.as_str() {
             "d" => {
                 let (base, inherited) = Box::pin(self.resolve(get(row, 2)?)).await?;
                 (base, Some(get(row, 3)?).filter(|own| *own >= 0).unwrap_or(inherited))
             }
             "e" => (SqlType::Enum(get(row, 6)?), -1),
+            // An array is a base type with the input function `array_in`.
             "b" if get(row, 4)? => {
                 let (element, modifier) = Box::pin(self.resolve(get(row, 5)?)).await?;
                 (SqlType::Array(Box::new(element)), modifier)
@@ -398,12 +416,15 @@ fn unique_key(row: &Row) -> Result<UniqueKey> {
 }
 
 /// The catalog has the order of the key's columns. The message has the primary key at the time of the change.
+/// Returns the positions of the key's columns. The message wins if the two disagree.
 fn key_of(relation: &Relation, current: Option<&UniqueKey>) -> Vec<usize> {
     let position = |name: &String| relation.columns.iter().position(|column| column.name == *name);
     let current: Option<Vec<usize>> = current.and_then(|key| key.columns.iter().map(position).collect());
+    // A full replica identity (`f`) marks all columns, and so shows no key.
     let in_identity = |index: &usize| relation.identity != b'f' && relation.columns[*index].is_identity;
     let identity: Vec<usize> = (0..relation.columns.len()).filter(in_identity).collect();
     match current {
+        // Only with the default identity (`d`) are the marked columns the primary key.
         Some(key) if relation.identity != b'd' || identity.is_empty() => key,
         Some(key) if key.len() == identity.len() && key.iter().all(in_identity) => key,
         _ => identity,

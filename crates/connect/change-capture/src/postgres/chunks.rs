@@ -50,9 +50,11 @@ pub(super) struct Reader {
     pub cursor: Option<Visibility>,
     /// It has no columns if the table has no key.
     key: UniqueKey,
+    /// The positions of the key's columns in a row.
     positions: Vec<usize>,
     /// The query up to the end of its WHERE clause.
     select: String,
+    /// The value of `fingerprint` when the reader was opened.
     fingerprint: String,
     max_rows: usize,
     /// The rows to request next, which are fewer if they are large.
@@ -63,6 +65,7 @@ pub(super) struct Reader {
 pub(super) async fn order(catalog: &Catalog, table: &Listed, job: &Job) -> Result<UniqueKey> {
     // The stream shows the old values of the replica identity only.
     let keys = catalog.unique_keys(table.oid).await?.into_iter().filter(|key| key.is_total);
+    // So that key is preferred. A key is total if it has no nulls. The signal's surrogate key counts only without one.
     let key = match (keys.min_by_key(|key| !key.is_replica_identity), &job.surrogate_key) {
         (None, Some(column)) => catalog.column_as_key(table.oid, column.trim_matches('"')).await?,
         (key, _) => key,
@@ -76,6 +79,7 @@ pub(super) async fn flushed_end(catalog: &Catalog) -> Result<Lsn> {
 }
 
 /// Fails if a read that replaces rows would lack some, or if it is too large for `auto.repair`.
+/// Copies remove the rows that such a read lacks.
 async fn check_replacement(wire: &mut Wire, capture: &Capture, table: &Listed, job: &Job) -> Result<()> {
     let sql = format!(
         "SELECT row_security_active({oid}::oid), sum(pg_table_size(part))::int8
@@ -102,6 +106,7 @@ fn fingerprint(table: &Listed) -> String {
 }
 
 impl Reader {
+    /// Connects, and builds the query for the job's table. An error of the kind `Data` ends only this job.
     pub(super) async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
         let catalog = capture.catalog.clone();
         let settings = capture.settings.clone();
@@ -109,17 +114,21 @@ impl Reader {
         let listed = listed.ok_or_else(|| Error::data(GONE))?;
 
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
+        // The empty SELECT fails early if the table is locked or cannot be read.
         wire.query(&format!("{TIMEOUTS}; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
         let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
+        // The error is kept for later, because a job that replaces rows may not need a key.
         let key = order(&catalog, &listed, job).await;
+        // The read leaves out the rows and the generated columns that the stream lacks.
         let subset = publication::subsets(&catalog, &settings).await?.remove(&listed.oid).unwrap_or_default();
         let omitted = publication::omitted_columns(&catalog, &settings).await?;
         if job.replaces {
             check_replacement(&mut wire, capture, &listed, job).await?;
         }
 
+        let custom_query = None;
         let Scan { table, mut select, order } =
-            Scan::new(capture, &listed, subset, omitted, key.clone().ok(), None).await?;
+            Scan::new(capture, &listed, subset, omitted, key.clone().ok(), custom_query).await?;
         let (key, positions) = match key {
             // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
             _ if job.replaces && !table.is_keyed() => Default::default(),
@@ -127,6 +136,8 @@ impl Reader {
             Ok(_) => order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?,
         };
         if job.replaces {
+            // The read continues under its id if the table has a key and the same definition. Otherwise it starts
+            // again.
             let definition = format!("{} {:?} {:?}", listed.oid, key.columns, table.definition.columns);
             capture.queue_mut().begin_read(&definition, table.is_keyed())?;
         }
@@ -134,6 +145,7 @@ impl Reader {
         if let Some(filter) = &job.filter {
             // A text that parses without the parentheses cannot close them.
             catalog.result_columns(&format!("{select} AND {filter}")).await?;
+            // The line break ends a comment at the end of the filter.
             select += &format!(" AND ({filter}\n)");
         }
 
@@ -148,6 +160,7 @@ impl Reader {
     }
 
     /// Starts a transaction.
+    /// Returns which transactions it sees, or a retriable error if the table's definition has changed.
     async fn begin(&mut self) -> Result<Visibility> {
         // The lock precedes the snapshot, to which a table that is rewritten later would look empty.
         let begin = format!(
@@ -168,6 +181,8 @@ impl Reader {
             Some(visibility) => visibility,
             None => {
                 let visibility = self.begin().await?;
+                // A standby's snapshot does not list the running transactions, so it cannot show exactly which changes
+                // the rows have.
                 if visibility.is_standby {
                     return Err(Error::data("on a standby, the table needs a unique NOT NULL key"));
                 }
@@ -178,11 +193,13 @@ impl Reader {
 
         let mut window = Window::new();
         let mut rows = 0;
+        // The response is a RowDescription (`T`), a DataRow (`D`) for each row, and ReadyForQuery (`Z`).
         self.wire.start_copy(&format!("FETCH {} FROM new_read", self.limit), b'T').await?;
         loop {
             match self.wire.reader.next().await? {
                 (b'D', body) => {
                     let bytes = body.len() + self.table.definition.columns.len() * size_of::<Cell>();
+                    // The window holds the chunk's rows by key. Here, the row's number takes the place of a key.
                     window.push(vec![rows.to_string()], (data_row(body)?, bytes), bytes);
                     rows += 1;
                 }
@@ -192,7 +209,9 @@ impl Reader {
         }
 
         let is_at_end = rows < self.limit;
+        // The number of rows adapts, so that a chunk stays near the window's memory limit.
         self.limit = if window.is_full() { self.limit.div_ceil(2) } else { self.max_rows.min(self.limit * 2) };
+        // The position 0 lets the rows be emitted at once.
         let end = if is_at_end {
             self.wire.query(&format!("COMMIT; {WAL_END}")).await?.concat().parse()?
         } else {
@@ -210,6 +229,7 @@ impl Reader {
         }
         let visibility = self.begin().await?;
 
+        // The stored keys are valid only for the same table and key. Otherwise the read starts again.
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let columns = self.key.columns.clone();
@@ -227,6 +247,7 @@ impl Reader {
         let mut window = Window::new();
         let mut next = Progress { moved: Vec::new(), ..progress.clone() };
         self.read_range(&mut window, &mut next).await?;
+        // These are the new keys of rows that an update has moved without all their values. Each is read again.
         for key in &progress.moved {
             self.start(&format!("({}) = {}", self.columns(""), row_literal(&self.key, key))).await?;
             while let Some((key, row @ (_, bytes))) = self.next().await? {
@@ -242,7 +263,7 @@ impl Reader {
         Ok(Chunk { window, visibility, end, progress: next })
     }
 
-    /// Nulls sort last, so this also finds those of a surrogate key.
+    /// The largest key, or `None` in an empty table. Nulls sort last, so this also finds those of a surrogate key.
     async fn maximum(&mut self) -> Result<Option<RowKey>> {
         self.start(&format!("true ORDER BY {} LIMIT 1", self.columns(" DESC"))).await?;
         let mut maximum = None;
@@ -252,6 +273,7 @@ impl Reader {
         Ok(maximum)
     }
 
+    /// Reads the next rows up to `progress.maximum`, the largest key at the start. Later rows arrive as changes.
     async fn read_range(&mut self, window: &mut Window<Row>, progress: &mut Progress) -> Result<()> {
         progress.is_at_end |= progress.maximum.is_none();
         let Some(maximum) = progress.maximum.as_ref().filter(|_| !progress.is_at_end) else { return Ok(()) };
@@ -270,6 +292,7 @@ impl Reader {
             if progress.last.as_ref() == Some(&key) {
                 return Err(Error::data("two rows have the same `surrogate-key`; choose a unique column"));
             } else if kept == self.limit || window.is_full() {
+                // The loop goes on, because the result must be read to its end.
                 progress.is_at_end = false;
             } else {
                 progress.last = Some(key.clone());
@@ -279,14 +302,17 @@ impl Reader {
         }
 
         progress.rows += kept as u64;
+        // The next chunk requests as many rows as fit into memory, or else twice as many as this one.
         self.limit = if window.is_full() { kept } else { self.max_rows.min(self.limit * 2) };
         Ok(())
     }
 
+    /// Starts a COPY of the rows that meet `condition`, and waits for its CopyOutResponse (`H`).
     async fn start(&mut self, condition: &str) -> Result<()> {
         self.wire.start_copy(&format!("COPY ({} AND {condition}) TO STDOUT", self.select), b'H').await
     }
 
+    /// The next row of the COPY, which is a CopyData message (`d`), or `None` at ReadyForQuery (`Z`).
     async fn next(&mut self) -> Result<Option<(RowKey, Row)>> {
         let line = loop {
             match self.wire.reader.next().await? {

@@ -2,6 +2,10 @@
 //! number.
 //!
 //! A column whose number is unknown gets a new id, so that its values are not mixed with those of another column.
+//!
+//! A column's id lets consumers follow it through renames. Ids can be compared only within a lineage, which is named by
+//! the time at which it began. Their version counts the renames and drops. A Relation message describes a table in the
+//! stream, with the names of its columns but without their numbers.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -71,6 +75,7 @@ impl KnownColumns {
         let mut tables: BTreeMap<String, Known> = stored.and_then(column_ids::decode).unwrap_or_default();
         let new = Vec::from_iter(captured.iter().filter(|table| !tables.contains_key(&table.id())));
         let mut found = attributes::read(catalog, &Vec::from_iter(new.iter().map(|table| table.oid)), None).await?;
+        // The names from the catalog hold from the present end of the WAL on.
         let position = (slot::wal_end(catalog).await?.0, 0);
         let lineage = now_us();
         let mut added = Vec::new();
@@ -91,6 +96,7 @@ impl KnownColumns {
         Ok(KnownColumns { tables, has_changed: true, encoded: None })
     }
 
+    /// The entry of a table. It starts a new one if the name is unknown, or has belonged to another table.
     fn known(&mut self, definition: &Definition, position: Position, time_us: i64) -> &mut Known {
         let oid = definition.oid;
         let id = format!("{}.{}", definition.schema, definition.name);
@@ -132,6 +138,7 @@ impl KnownColumns {
 
         let known = self.known(definition, position, now_us());
         let names = attributes::by_name(&columns_of(definition), &attributes);
+        // `follow` updates the ids to these names.
         let has_changed = names.is_some_and(|names| known.follow(names.into(), &attributes, position));
         let ids = known.ids.clone();
         self.has_changed |= has_changed;
@@ -139,6 +146,7 @@ impl KnownColumns {
     }
 
     /// The ids for a definition from the stream.
+    /// It updates the stored names, unless they are newer than the message.
     pub(super) async fn identify(
         &mut self,
         catalog: &Catalog,
@@ -166,6 +174,8 @@ impl KnownColumns {
         // In the first message of a table, the columns cannot be confused with earlier ones.
         let is_first = known.ids.version == 0 && previous == Numbers::default();
         let is_certain = numbers.unknown.is_empty();
+        // The table needs a new read if a column has no certain number. It may need one if the numbers depend on the
+        // order in which concurrent migrations have committed.
         let doubt = match is_certain {
             _ if is_first => None,
             true if is_outdated || attributes::is_safe(&numbers, &columns, &attributes, &previous) => None,
@@ -183,6 +193,7 @@ impl KnownColumns {
             known.names.clear();
             known.unnumbered = None;
         }
+        // Columns that the last message left without a number lose their ids now, which also needs a new read.
         let doubt = doubt.or(known.unnumbered.as_ref().map(|_| (Effect::Differs, UNKNOWN)));
         let has_changed = known.follow(numbers, &attributes, streamed.position);
         let ids = known.ids.clone();
@@ -205,6 +216,8 @@ impl KnownColumns {
     /// Adds the tables to the offset after their events.
     pub(super) fn write(&mut self, offset: &mut SourceOffset, config: &Config) {
         if std::mem::take(&mut self.has_changed) {
+            // If the offset cannot hold all tables, it keeps those that have had a rename, a drop or another table
+            // name.
             self.encoded = column_ids::encode(&self.tables).or_else(|| {
                 column_ids::warn_of_size(config);
                 let altered = self
@@ -219,6 +232,7 @@ impl KnownColumns {
 }
 
 /// The ids of a table under a name that is new for it.
+/// They inherit its earlier names, whose exclusions and masks still apply.
 fn first_ids(tables: &BTreeMap<String, Known>, oid: u32, lineage: i64) -> ColumnIds {
     let mut ids = ColumnIds::new(lineage);
     for (name, earlier) in tables.iter().filter(|(_, table)| table.oid == oid) {
@@ -232,13 +246,14 @@ fn columns_of(definition: &Definition) -> Vec<&str> {
 }
 
 impl Known {
+    /// The columns of the last message, including those without a number.
     fn numbers(&self) -> Numbers {
         let mut numbers = self.unnumbered.clone().unwrap_or_default();
         numbers.names.clone_from(&self.names);
         numbers
     }
 
-    /// Returns whether the names have changed.
+    /// Takes the columns of a message at `position`, and updates the ids. Returns whether the names have changed.
     fn follow(&mut self, mut numbers: Numbers, attributes: &[Attribute], position: Position) -> bool {
         // A restarted task reads the messages of an unfinished transaction again.
         if position == self.position && self.unnumbered.is_some() {
@@ -246,6 +261,8 @@ impl Known {
         }
 
         let mut names = std::mem::take(&mut numbers.names);
+        // Each change has a column's old name, and its new one or `None` for a drop. A column that had no number counts
+        // as dropped.
         let unknown = self.unnumbered.iter().flat_map(|table| &table.unknown);
         let mut changes = Vec::from_iter(unknown.map(|name| (name.clone(), None)));
         for (number, old) in &self.names {
@@ -276,6 +293,7 @@ impl Known {
         let mut ids = ColumnIds::new(self.ids.lineage);
         ids.former_tables.clone_from(&self.ids.former_tables);
         for (number, name) in &numbers.names {
+            // A column that was dropped since gets a negative id, which no present column has.
             let dropped = || (name.clone(), -i64::from(*number));
             let id = self.names.get(number).map_or_else(dropped, |present| self.ids.id_of(present));
             ids.by_name.insert(name.clone(), id);

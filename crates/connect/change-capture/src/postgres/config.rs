@@ -12,6 +12,7 @@ use crate::debezium::keys::{self, capture_keys, choice, flag, number, record_key
 use crate::debezium::selection::Selection;
 use crate::incremental;
 
+/// Debezium's keys that this connector does not implement, each with the values that it still accepts.
 pub(super) const UNSUPPORTED: keys::Unsupported = &[
     ("column.propagate.source.type", &[]),
     ("database.initial.statements", &[]),
@@ -177,6 +178,7 @@ impl Settings {
         self.config.text("snapshot.mode")
     }
 
+    /// Whether the connector reads the existing rows.
     pub(super) fn takes_snapshot(&self) -> bool {
         !matches!(self.snapshot_mode(), "no_data" | "never")
     }
@@ -199,6 +201,7 @@ impl Settings {
     }
 }
 
+/// Checks the names of the slot, the publication and the topics. PostgreSQL's names have at most 63 bytes.
 fn check_names(config: &Config) -> Result<(), ConfigError> {
     let slot = config.text("slot.name");
     let is_valid = slot.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
@@ -211,6 +214,7 @@ fn check_names(config: &Config) -> Result<(), ConfigError> {
     keys::check_topic_names(config)
 }
 
+/// The server's address and credentials. It reads the TLS files that `database.sslmode` needs.
 async fn endpoint(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
     let config = &context.config;
     let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });

@@ -24,6 +24,7 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The idle time before the first TCP keepalive probe, and between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const NO_TLS: &str = "the server does not support TLS";
+/// The SSLRequest message: its length, and the code 80877103.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// A socket with or without TLS.
@@ -109,13 +110,16 @@ impl Endpoint {
     pub(super) async fn try_connect(&self) -> Result<Client, ConnectError> {
         let mut config = tokio_postgres::Config::new();
         config.user(&self.user).dbname(&self.database).application_name("Vltava");
+        // `open` negotiates TLS itself, so the driver must not.
         config.ssl_mode(tokio_postgres::config::SslMode::Disable);
         if let Some(password) = &self.password {
             config.password(password);
         }
+
         let rejected = |error| ConnectError { message: describe(&error), code: error.code().cloned() };
         let start = |socket| async { config.connect_raw(socket, NoTls).await.map_err(rejected) };
         let (client, connection) = self.open(start).await?;
+        // This future does the client's I/O, and ends when the client is dropped.
         tokio::spawn(connection);
         Ok(client)
     }
@@ -128,6 +132,7 @@ impl Endpoint {
         let attempts = async {
             let mut reasons = Vec::new();
             for tls in &self.tls.attempts {
+                // A TCP failure ends all attempts, because it does not depend on TLS.
                 let tcp = tcp(self.bare_host(), self.port).await.map_err(ConnectError::new)?;
                 let started = match self.secure(tcp, tls.clone()).await {
                     Ok(socket) => start(socket).await,
@@ -138,6 +143,7 @@ impl Endpoint {
                     Err(reason) => reasons.push(reason),
                 }
             }
+
             reasons.dedup();
             if reasons.len() > 1 {
                 // The mode allows a connection without TLS, so the other attempt has the cause.
@@ -146,6 +152,7 @@ impl Endpoint {
             let message = reasons.iter().map(|reason| reason.message.as_str()).collect::<Vec<_>>().join("; ");
             Err(ConnectError { message, code: reasons.into_iter().find_map(|reason| reason.code) })
         };
+
         let outcome = tokio::time::timeout(CONNECT_TIMEOUT, attempts).await;
         let timed_out = |_| Err(ConnectError::new(format!("no response within {CONNECT_TIMEOUT:?}")));
         outcome.unwrap_or_else(timed_out).map_err(|ConnectError { message, code }| ConnectError {
@@ -154,13 +161,16 @@ impl Endpoint {
         })
     }
 
+    /// The host without the brackets of an IPv6 address.
     fn bare_host(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
 
+    /// Requests TLS and does the handshake. Without `tls`, it returns the plain socket.
     async fn secure(&self, mut tcp: TcpStream, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Socket>> {
         let Some(config) = tls else { return Ok(Box::new(tcp)) };
         tcp.write_all(&SSL_REQUEST).await?;
+        // The server responds with `S` if it supports TLS.
         if tcp.read_u8().await? != b'S' {
             return Err(io::Error::other(NO_TLS));
         }
@@ -181,6 +191,7 @@ pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 pub fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
         // These details name the objects that depend on a column. Others can have the values of a row.
+        // The codes are `feature_not_supported` and `dependent_objects_still_exist`.
         (Some(error), _) if let ("0A000" | "2BP01", Some(detail)) = (error.code().code(), error.detail()) => {
             format!("{}: {detail} (SQLSTATE {})", error.message(), error.code().code())
         }

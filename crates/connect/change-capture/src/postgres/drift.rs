@@ -2,6 +2,11 @@
 //!
 //! A background job reads them regularly. The capture compares them with the last ones, and stores them in one offset with
 //! the reads that they have caused. So a task that was stopped or killed misses nothing.
+//!
+//! A fingerprint is a table's definition in the catalog, and an observation has those of all captured tables. A
+//! difference is a stored warning that copies differ from their table. A change has an effect, in rising order: copies
+//! are probably equal (`Rewritten`), equal if they follow column ids and types (`Followed`), usually equal (`Unsure`),
+//! or not (`Differs`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -76,6 +81,8 @@ impl Watcher {
         }
     }
 
+    /// Takes an observation. With `may_publish`, it first adds new tables to the publication, and reports those that it
+    /// lacks.
     async fn check(&mut self, began: Instant, may_publish: bool) -> Result<Observation> {
         let tables = self.catalog.tables().await?;
         if may_publish {
@@ -93,10 +100,12 @@ impl Watcher {
         for table in tables.iter().filter(|table| missing.contains(&table.oid) || before.contains_key(&table.oid)) {
             let id = table.id();
             let mut is_stored = before.get(&table.oid) == Some(&true);
+            // The table is published by now, so its warning ends.
             if !missing.contains(&table.oid) {
                 self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
                 continue;
             }
+            // The copies of an empty table lack nothing yet, so it is checked again next time.
             if !is_stored && self.catalog.may_have_rows(table).await {
                 let message = "the publication lacks or has lacked the table, so its changes were not captured; add it and \
                     take an incremental snapshot, or leave it out of the lists";
@@ -146,6 +155,7 @@ impl Capture {
         let observation = Observation::read(&self.catalog, &self.settings).await?;
         if let Some(stored) = &stored {
             self.drift.vacated = packed::decompress(stored, VACATED_KEY).unwrap_or_default();
+            // The stored include and exclude lists show whether the configuration has changed since.
             let lists = stored.get(coverage::OFFSET_KEY);
             let has_new_lists = lists.is_some_and(|lists| Some(lists) != self.details.get(coverage::OFFSET_KEY));
             match packed::decompress::<Fingerprints>(stored, OFFSET_KEY) {
@@ -156,6 +166,7 @@ impl Capture {
 
         self.remember(&observation);
         self.drift.observed = Instant::now();
+        // The receiver also lets the background job begin to change the publication.
         self.drift.receiver = Some(self.drift.observations.subscribe());
         Ok(())
     }
@@ -167,6 +178,7 @@ impl Capture {
             return Ok(());
         };
         let observation = receiver.borrow_and_update().clone();
+        // An older observation would look like a reversal of the changes that the capture has already seen.
         match observation.filter(|observation| observation.began >= self.drift.observed) {
             Some(observation) => self.observe(&observation).await,
             None => Ok(()),
@@ -202,6 +214,8 @@ impl Capture {
             Some(_) if agrees(&self.drift.last) => return Ok(()),
             Some(_) => Change::of_table(Effect::Followed, "the table's columns or key have changed"),
             None => {
+                // The catalog no longer has the name. With this effect, only `auto.repair` notes that, so no message is
+                // needed.
                 self.report_gone(&table, &Cause::new(Effect::Followed, &table, "DDL", ""));
                 return Ok(());
             }
@@ -218,26 +232,32 @@ impl Capture {
         Ok(observation)
     }
 
+    /// Reports the changes since the last observation, and remembers this one.
     async fn observe(&mut self, observation: &Observation) -> Result<()> {
         if observation.fingerprints != self.drift.last {
             let before = std::mem::take(&mut self.drift.last);
             if before.tables != observation.fingerprints.tables {
+                // A migration may still be running, so `auto.repair` delays its reads.
                 self.repairs.note_ddl();
             }
-            self.compare(&before, observation, false).await?;
+            let has_new_lists = false;
+            self.compare(&before, observation, has_new_lists).await?;
             self.remember(observation);
         }
         Ok(())
     }
 
+    /// Makes `observation` the last one, and puts it into the next offsets.
     fn remember(&mut self, observation: &Observation) {
         let fingerprints = &observation.fingerprints;
         let max_oid = fingerprints.tables.values().map(|table| table.oid).max().unwrap_or(0);
         self.details.insert(SUMMARY_KEY.to_owned(), observation.summary(max_oid).into());
+        // Fingerprints that are too large are left out, and the next start uses the summary.
         self.details.remove(OFFSET_KEY);
         self.details
             .extend(packed::compress(fingerprints, MAX_STORED_BYTES).map(|text| (OFFSET_KEY.to_owned(), text.into())));
 
+        // These are the former names of columns, which a later column may reuse.
         let vacated = &mut self.drift.vacated;
         vacated.retain(|table, names| !names.is_empty() && fingerprints.tables.contains_key(table));
         let text = packed::compress(&*vacated, MAX_STORED_BYTES).filter(|_| !vacated.is_empty());
@@ -249,10 +269,12 @@ impl Capture {
         self.drift.names = observation.listed.values().map(|table| (table.oid, table.id())).collect();
     }
 
-    /// With `has_new_lists`, an older table without a fingerprint is reported as an added one.
+    /// Reports the tables that are gone, changed or new since `before`. With `has_new_lists`, it skips an older table
+    /// without a fingerprint, which the check of the lists reports as an added one.
     async fn compare(&mut self, before: &Fingerprints, now: &Observation, has_new_lists: bool) -> Result<()> {
         let settings = self.settings.clone();
         for (table, old) in before.tables.iter().filter(|(table, _)| !now.fingerprints.tables.contains_key(*table)) {
+            // A table that still exists under its name has only been left out of the lists.
             let is_left_out = now.listed.get(&old.oid).is_some_and(|listed| listed.id() == *table);
             if !is_left_out {
                 self.report_gone(table, &Cause::new(Effect::Differs, table, "DDL", "the table was renamed or dropped"));
@@ -261,6 +283,7 @@ impl Capture {
 
         let has_stored_columns = self.catalog.version >= publication::GENERATED_VERSION;
         for (table, new) in &now.fingerprints.tables {
+            // `generated` is empty for an ordinary column, and `s` for a stored generated one.
             let is_streamed = |column: &str, generated: &str| {
                 (generated.is_empty() || generated == "s" && has_stored_columns)
                     && settings.selection.columns.allows(&format!("{table}.{column}")) != Ok(false)
@@ -273,9 +296,12 @@ impl Capture {
                     reused.retain(|change| change.column.as_ref().is_some_and(|column| is_streamed(column, "")));
                     new.since(old, is_streamed).into_iter().chain(attached).chain(reused).collect()
                 }
+                // A higher OID means that the table was created since. An older table has got a captured name by a
+                // rename.
                 None if new.oid > before.max_oid => Vec::from_iter(new.since_creation()),
                 None => Vec::from_iter((!has_new_lists).then(|| Change::of_rows(RENAMED))),
             };
+            // With `message.key.columns`, the records do not have the table's own key.
             if settings.selection.has_key_columns(table)? {
                 changes.retain(|change| change.message != NEW_KEY);
             }
@@ -291,6 +317,7 @@ impl Capture {
     }
 
     /// Finds a partition that has brought rows. If events name the partitions, only a copy that merges them differs.
+    /// It then stores that difference itself, and returns `None`.
     async fn check_partitions(
         &mut self,
         before: &Fingerprints,
@@ -300,6 +327,8 @@ impl Capture {
     ) -> Result<Option<Change>> {
         let mut attached = Vec::new();
         for part in new.files.keys().filter(|part| !old.files.contains_key(part) && old.oid == new.oid) {
+            // A partition that is older than the last fingerprints was attached. For a newer one, the catalog shows
+            // that.
             if *part <= before.max_oid || !self.catalog.query(ATTACHED, &[part]).await?.is_empty() {
                 attached.push(part);
             }
@@ -307,6 +336,7 @@ impl Capture {
         if new.is_reported {
             for part in attached {
                 // Only its first file shows that it has never been truncated.
+                // The first file has the partition's OID, and a partition with partitions of its own has the file 0.
                 let is_first = [0, *part].contains(&new.files[part]);
                 if !is_first || self.catalog.may_have_rows(&now.listed[part]).await {
                     return Ok(Some(Change::of_rows("a partition was attached")));
@@ -315,6 +345,8 @@ impl Capture {
             return Ok(None);
         }
 
+        // Only a transform can route several partitions to one topic. Without one, `auto.repair` handles each as a
+        // table.
         if !self.repairs.is_automatic() || self.settings.config.get("transforms").is_some() {
             let detached = old.files.keys().filter(|part| !new.files.contains_key(part));
             for part in attached.into_iter().chain(detached) {
@@ -327,6 +359,7 @@ impl Capture {
         Ok(None)
     }
 
+    /// Reports a change, unless events have another name for the table, or the change cannot affect its copies.
     async fn report_change(&mut self, table: &str, change: &Change, now: &Observation) {
         let Some(fingerprint) = now.fingerprints.tables.get(table).filter(|table| table.is_reported) else { return };
         let matters = change.effect > Effect::Followed || self.repairs.is_automatic();
@@ -337,6 +370,7 @@ impl Capture {
         }
 
         if change.message == NEW_KEY && !self.repairs.is_automatic() {
+            // The connector reports the new key, so copies need not report it themselves.
             self.queue_mut().note_new_key(table);
         }
         let subject = change.column.as_ref().map_or_else(|| table.to_owned(), |column| format!("{table}.{column}"));
@@ -344,6 +378,8 @@ impl Capture {
     }
 
     /// For the offset of an earlier release, or of too many tables. Debezium's has no summary either.
+    /// The summary has the highest OID, and hashes of the definitions, the columns' versions, the files and the rest.
+    /// It does not show which table has changed, so the report is for all.
     fn compare_summary(&mut self, offset: &SourceOffset, now: &Observation) {
         let stored = offset.get(SUMMARY_KEY).and_then(serde_json::Value::as_str).unwrap_or_default();
         let Some(max_oid) = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok()) else { return };
@@ -352,6 +388,7 @@ impl Capture {
         let differs = Vec::from_iter(stored.split(':').zip(current.split(':')).skip(1).map(|(old, new)| old != new));
         let change = match differs[..] {
             [true, ..] => "the captured tables, their columns or partitions changed while the task was stopped",
+            // New versions together with new files suggest a rewrite. Either alone is usually harmless.
             [_, true, true, ..] => {
                 "ALTER COLUMN may have rewritten the values of a captured table while the task was stopped"
             }

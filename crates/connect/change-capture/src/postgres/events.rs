@@ -20,10 +20,13 @@ const CONNECTOR: &str = "postgresql";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
     pub time_us: i64,
+    /// The value of `source.snapshot`: `false` for a streamed change, or else the row's role in a snapshot.
     pub marker: &'static str,
     pub xid: Option<i64>,
+    /// The name of the replication origin from which the transaction came, and its position there.
     pub origin: Option<(Text, Lsn)>,
-    /// It goes into a header.
+    /// How the event relates to a new read of its table, which is an incremental snapshot that replaces the rows of
+    /// copies. It goes into a header.
     pub part: Option<Part>,
     lsn: Lsn,
     sequence: Text,
@@ -34,6 +37,7 @@ impl Source {
         Source { marker, ..Source::default() }
     }
 
+    /// Sets the event's position, and Debezium's `sequence`: a JSON array of the last commit and that position.
     pub(super) fn locate(&mut self, last_commit: Option<Lsn>, lsn: Lsn) {
         self.lsn = lsn;
         self.sequence = match last_commit {
@@ -63,10 +67,12 @@ fn source_schema() -> Schema {
 /// The common records, with PostgreSQL's `source` field and messages.
 pub(super) struct Events {
     envelopes: Envelopes,
+    /// The schemas of the key and the value of a logical decoding message.
     message: [Schema; 2],
     message_body: Schema,
     database: Text,
     host: Arc<dyn TaskHost>,
+    /// Whether the worker writes the records with exactly-once delivery.
     pub is_transactional: bool,
     binary: Binary,
 }
@@ -107,10 +113,13 @@ impl Events {
 
     /// A row of a snapshot (`r`) or an insert (`c`).
     pub(super) fn row(&mut self, op: &'static str, table: &Table, cells: &[Cell], source: &Source) -> Result<()> {
+        // The pair is the row before and after the change. Only a key update has a header of its own.
         self.push(op, table, table.key(cells)?, [Value::Null, table.row(cells)?], source, None);
         Ok(())
     }
 
+    /// Appends an update. If the key has changed, it appends a delete of the old key and an insert of the new one.
+    /// `old` is missing if the replica identity is not full and has not changed.
     pub(super) fn update(&mut self, table: &Table, old: Option<&[Cell]>, new: &[Cell], source: &Source) -> Result<()> {
         let key = table.key(new)?;
         let after = table.row(new)?;
@@ -127,9 +136,10 @@ impl Events {
                 table.warn("key update", message);
             }
             let old_key = table.key(old)?;
-            let [to, from] = envelopes::key_headers(&old_key, &key);
-            self.push("d", table, old_key, [before, Value::Null], source, to);
-            self.push("c", table, key, [Value::Null, after], source, from);
+            // The delete has the new key in a header, and the insert has the old key.
+            let [new_key_header, old_key_header] = envelopes::key_headers(&old_key, &key);
+            self.push("d", table, old_key, [before, Value::Null], source, new_key_header);
+            self.push("c", table, key, [Value::Null, after], source, old_key_header);
         } else if self.skips_unchanged && before == after {
             self.skip(table, source, "`skip.messages.without.change` leaves out the update");
         } else {
@@ -149,6 +159,7 @@ impl Events {
         self.push("t", table, Data::NULL, [Value::Null, Value::Null], source, None);
     }
 
+    /// Appends the record of one change, unless `skipped.operations` has its `op`.
     fn push(
         &mut self,
         op: &'static str,
@@ -163,15 +174,19 @@ impl Events {
         }
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
+        // These headers let consumers follow renamed columns.
         let [ids, former_names] = table.column_headers.clone();
         let headers = [header, ids, former_names, table.varbit_header.clone(), source.part.map(envelopes::read_header)];
         self.envelopes.change(op, &table.topic, &table.envelope, key, parts, headers);
     }
 
+    /// Reports one skipped event to the worker, which counts and logs it.
     fn skip(&self, table: &Table, source: &Source, reason: &str) {
         self.host.skip_at(&format_args!("{} at LSN {}", table.id, source.lsn), 1, reason);
     }
 
+    /// The `source` field of a record, in the order of its schema. The null is `xmin`, which this connector does not
+    /// set. A row of an incremental snapshot has no `lsn`.
     fn source(&self, source: &Source, schema: &Text, table: &Text) -> Value {
         let values = vec![
             VERSION.into(),
@@ -195,6 +210,7 @@ impl Events {
     }
 
     /// Counts an event, and returns its `transaction` field.
+    /// The rows of an incremental snapshot belong to no transaction.
     fn count(&mut self, table: &Text, source: &Source) -> Value {
         if source.marker == INCREMENTAL { Value::Null } else { self.envelopes.count(table, || source.transaction_id()) }
     }
@@ -207,8 +223,10 @@ impl Events {
         self.envelopes.end(|| source.transaction_id(), source.time_us);
     }
 
+    /// Appends the record of a logical decoding message, from `pg_logical_emit_message`.
     pub(super) fn message(&mut self, prefix: String, content: Bytes, source: &Source) {
         let prefix = Value::from(prefix);
+        // A message has an empty schema and table in its `source`, and a fixed name in the transaction's counts.
         let value = vec![
             "m".into(),
             Value::Int64(now_us() / 1000),

@@ -1,4 +1,7 @@
 //! The fingerprint of a table: its whole definition in the catalog, except for the parts that are known to be harmless.
+//!
+//! A change has an effect on the table's copies: they are probably equal (`Rewritten`), equal if they follow column ids
+//! and types (`Followed`), equal unless the change was an unusual one (`Unsure`), or not equal (`Differs`).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -108,6 +111,7 @@ pub(super) struct Fingerprint {
     listing: Option<i64>,
     /// The OID of its TOAST table, or 0. It is `None` unless the publication has truncates.
     toast: Option<u32>,
+    /// The numbers of the key's columns.
     key: Vec<i16>,
     /// The columns whose default stands for the value of older rows.
     filled: Vec<String>,
@@ -159,6 +163,7 @@ impl Fingerprint {
             return vec![Change::of_table(Effect::Differs, "another table has taken the name")];
         }
         let has_new_file = |(part, file): (&u32, &u32)| self.files.get(part).is_some_and(|new| new != file);
+        // The number of the table's parts, itself or its partitions, that have a new file.
         let rewritten = old.files.iter().filter(|file| has_new_file(*file)).count();
 
         let mut changes = Vec::new();
@@ -167,6 +172,7 @@ impl Fingerprint {
                 changes.push(Change { effect, column: Some(column.name.clone()), ..Change::of_rows(message) });
             }
         }
+        // New files are a change of their own, unless they are harmless, or a column's change already reports more.
         if rewritten > 0
             && !self.was_streamed_since(old)
             && changes.iter().all(|change| change.effect == Effect::Followed)
@@ -174,7 +180,8 @@ impl Fingerprint {
             changes.push(self.new_files(rewritten));
         }
 
-        if self.differs_in_rest(0, old) {
+        let whole_table = 0;
+        if self.differs_in_rest(whole_table, old) {
             changes.push(Change::of_table(Effect::Followed, "a property of the table has changed"));
         }
         if old.files.keys().any(|part| !self.files.contains_key(part)) {
@@ -183,6 +190,8 @@ impl Fingerprint {
         if self.key != old.key {
             changes.push(Change::of_table(Effect::Differs, NEW_KEY));
         }
+        // The stream has lacked rows if the table was unpublished or had another name in events, or if its entry was
+        // replaced.
         if self.is_published && (!old.is_published || !old.is_reported || self.listing != old.listing) {
             changes.push(Change { kind: "unpublished", ..Change::of_rows(UNPUBLISHED) });
         }
@@ -208,18 +217,23 @@ impl Fingerprint {
         changes
     }
 
+    /// The most serious change of the column with this number. `is_rewritten` says that the table has a new file.
     fn column_since(&self, number: i16, old: &Fingerprint, is_rewritten: bool) -> Option<(Effect, &'static str)> {
         let column = &self.columns[&number];
         if old.columns.iter().any(|(other, earlier)| *other != number && earlier.name == column.name) {
             return Some((Effect::Differs, PASSED_NAME));
         }
         let Some(before) = old.columns.get(&number) else {
+            // A new column has values in the existing rows if the table was rewritten, or if its default stands for
+            // them.
             let has_values = is_rewritten || self.filled.contains(&column.name);
             return has_values.then_some((Effect::Differs, "the column was added with a default"));
         };
 
+        // The width is the rank among the integer types, and `None` for any other type.
         let width = |column: &Column| INTEGERS.iter().position(|kind| *kind == column.kind);
         let is_text = |column: &Column| matches!(&*column.kind, "text" | "character varying");
+        // A version starts with `d` if it is the OID of the column's default.
         let has_new_default =
             before.version != column.version && [before, column].iter().any(|column| column.version.starts_with('d'));
         if before.labels.iter().any(|(oid, label)| column.labels.get(oid).is_some_and(|new| new != label)) {
@@ -242,6 +256,7 @@ impl Fingerprint {
         }
     }
 
+    /// Whether the hash of the other properties has changed. Without an old hash, there is no change.
     fn differs_in_rest(&self, number: i16, old: &Fingerprint) -> bool {
         old.rest.get(&number).is_some_and(|hash| self.rest.get(&number) != Some(hash))
     }
@@ -251,6 +266,7 @@ impl Fingerprint {
     fn was_streamed_since(&self, old: &Fingerprint) -> bool {
         let is_listed = self.listing.is_some() && self.listing == old.listing;
         let has_same_toast = self.toast == old.toast && self.toast > Some(0);
+        // A partitioned table has the file 0. `toast` is set only if the publication has truncates.
         let is_partitioned = self.files.get(&self.oid) == Some(&0);
         !is_partitioned && self.toast.and(old.toast).is_some() && (is_listed || has_same_toast)
     }
@@ -269,6 +285,7 @@ impl Fingerprint {
 
     /// Why the stream may lack rows or values of a table that was created after the last fingerprints.
     pub(super) fn since_creation(&self) -> Option<Change> {
+        // A publication can list a table only after its creation, so it may have lacked the first rows.
         if self.listing.is_some() {
             return Some(Change { kind: "unpublished", ..Change::of_rows(UNPUBLISHED) });
         }
@@ -289,6 +306,7 @@ impl Fingerprint {
         let own_key: HashSet<&str> =
             self.key.iter().filter_map(|number| Some(self.columns.get(number)?.name.as_str())).collect();
         let key: HashSet<&str> = definition.key.iter().map(|index| definition.columns[*index].name.as_str()).collect();
+        // The keys can be compared only if the stream has all columns of this one.
         self.oid == relation.oid && has_columns && (own_key == key || !own_key.is_subset(&streamed))
     }
 }
@@ -326,9 +344,11 @@ impl Observation {
         let publication = publication::find(catalog, settings.publication()).await?.unwrap_or_default();
         let captured = publication::captured(&tables, settings)?;
         let oids: HashSet<u32> = captured.iter().map(|table| table.oid).collect();
+        // Events name either a partitioned table or its partitions, as `publish_via_partition_root` says.
         let reported = publication::reported_side(captured, publication.is_via_root);
         let reported: HashSet<u32> = reported.iter().map(|table| table.oid).collect();
 
+        // The two lists pair each captured table with itself and with each of its partitions.
         let mut roots = Vec::new();
         let mut parts = Vec::new();
         for table in &tables {
@@ -358,6 +378,7 @@ impl Observation {
     pub(super) fn summary(&self, max_oid: u32) -> String {
         let mut hashes = [0_u64; 4];
         for table in self.fingerprints.tables.values().filter(|table| table.oid <= max_oid) {
+            // XOR makes a hash independent of the order of its facts.
             let mut add = |index: usize, fact: String| {
                 let digest = Md5::digest(format!("{} {fact}", table.oid));
                 hashes[index] ^= digest[..8].iter().fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));

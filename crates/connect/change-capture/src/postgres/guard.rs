@@ -19,6 +19,7 @@ pub(super) fn name(publication: &str) -> String {
     format!("vltava_guard_{}", hex(&Md5::digest(publication)[..4]))
 }
 
+/// Whether to create the trigger. `is_new_publication` says that the connector is about to create the publication.
 pub(super) async fn is_wanted(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<bool> {
     let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
     let has_all_tables = settings.config.text(super::publication::MODE) == "all_tables";
@@ -45,6 +46,7 @@ pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publica
         ),
         _ => return Ok(exists.then_some(name)),
     };
+    // The capture works without the trigger, so a failure is only a warning.
     let outcome = catalog.execute(&sql).await;
     match &outcome {
         Ok(()) => tracing::info!(name, "{} the event trigger of `{KEY}`", if exists { "dropped" } else { "created" }),

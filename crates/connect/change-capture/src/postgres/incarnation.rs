@@ -21,8 +21,10 @@ const EPOCH_US: i64 = 946_684_800_000_000;
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Incarnation {
+    /// The system identifier, which `initdb` chooses and which a backup keeps.
     system: String,
     timeline: u32,
+    /// When the server was started, in microseconds since 1970.
     started_us: i64,
     /// A standby changes its timeline while the stream continues, so the offset can be on a later one.
     #[serde(default)]
@@ -44,6 +46,7 @@ impl Incarnation {
     }
 
     /// Why this server's WAL before `stored` is not the one that was streamed. Debezium's offsets cannot be checked.
+    /// `None` means that no divergence was found.
     pub(super) async fn divergence(
         &self,
         stored: &SourceOffset,
@@ -63,6 +66,7 @@ impl Incarnation {
             let diverged =
                 format!("is on the timeline {}, which left the offset's timeline before the offset", self.timeline);
             return Ok(old.is_left_before(end, resume).then_some(diverged));
+        // A restore needs a restart. So the WAL is the same if the server has run since the offset was written.
         } else if self.started_us <= old.started_us.max(time_us) {
             return Ok(None);
         }
@@ -84,6 +88,9 @@ impl Incarnation {
         let slot = literal(settings.slot());
         let publication = settings.publication();
         // A BEGIN message has the commit's position and time. Another publication would select other transactions.
+        // The query selects the BEGIN messages, whose type byte is 66. Its first column says that the last streamed
+        // commit should be there but is missing. The second says that a commit before `resume` is newer than the
+        // server's start.
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_publication p WHERE slot_name = {slot}
                     AND confirmed_flush_lsn <= '{commit}' AND pubname = {name} AND p.oid::int8 = {oid})
@@ -109,17 +116,20 @@ impl Incarnation {
     }
 
     /// Whether a history that has left this timeline at `end` lacks WAL that was streamed before `resume`.
+    /// `None` means that the history does not include this timeline at all.
     fn is_left_before(&self, end: Option<Lsn>, resume: Lsn) -> bool {
         end.is_none_or(|end| end < resume && !self.is_standby)
     }
 
     /// Where this server's history has left an earlier timeline.
+    /// It is `None` if that timeline is not in the history.
     async fn end_of(&self, timeline: u32, settings: &Settings) -> Result<Option<Lsn>> {
         if timeline > self.timeline {
             return Ok(None);
         }
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
         let history = wire.query(&format!("TIMELINE_HISTORY {}", self.timeline)).await?.pop().unwrap_or_default();
+        // Each line of the history has a timeline, the position at which it ended, and a reason, separated by tabs.
         let rest = history.lines().find_map(|line| line.strip_prefix(&format!("{timeline}\t")));
         rest.and_then(|rest| rest.split('\t').next()).map(str::parse).transpose()
     }

@@ -23,6 +23,7 @@ pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Silence {
     /// The silence at which the server process is checked next.
     limit: Duration,
+    /// Reports the task as stalled while the server process is silent but busy.
     receiving: Retrying,
 }
 
@@ -32,6 +33,7 @@ impl Silence {
     }
 
     /// Fails if the stream needs a new connection.
+    /// A silent server process is tolerated as long as it is busy.
     pub(super) async fn check(&mut self, feed: &Feed, catalog: &Catalog) -> Result<()> {
         if feed.silence < MAX_SILENCE {
             self.limit = MAX_SILENCE;
@@ -44,6 +46,7 @@ impl Silence {
         let process = feed.process;
         let message = format!("PostgreSQL's replication process {process} has sent no response within {MAX_SILENCE:?}");
         // A new connection would start to decode the same transaction again, and might never finish.
+        // A process that waits for the client or idles in its main loop is not busy.
         let is_busy = format!(
             "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {process} AND state IS NOT NULL \
              AND coalesce(wait_event_type, '') NOT IN ('Client', 'Activity'))"

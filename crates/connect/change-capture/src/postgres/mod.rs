@@ -72,6 +72,7 @@ impl Connector for PostgresConnector {
             Ok(settings) => check_server(&settings).await,
             Err(error) => return vec![error],
         };
+        // A validation error must name a key. One about the server as a whole gets that of its host.
         checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
     }
 
@@ -83,24 +84,29 @@ impl Connector for PostgresConnector {
         true
     }
 
+    /// A task that streams acts on a restore or failover of the Kafka cluster itself.
     fn handles_lost_records(&self, config: &Config) -> bool {
         config.text("snapshot.mode") != "initial_only"
     }
 
+    /// Checks an offset that a user wants to write. `None` removes an offset, which is always allowed.
     fn check_offset(&self, config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
         let Some(offset) = offset else { return Ok(()) };
         let own = offset::partition(config.text("topic.prefix"));
         if *partition != own {
             return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
         }
+        // The offset must have a valid WAL position, and a valid queue of incremental snapshots.
         offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
     }
 
+    /// Sends a signal, such as the request for an incremental snapshot, to the task through the database.
     async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
         let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
         signals::send(&Settings::load(context).await?, &signal).await
     }
 
+    /// The slot, which two connectors must not share. `initial_only` uses none.
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
         // The databases of a server share the names of slots.
         let host = config.text("database.hostname").to_lowercase();
@@ -109,6 +115,7 @@ impl Connector for PostgresConnector {
         (config.text("snapshot.mode") != "initial_only").then_some(("slot.name", slot))
     }
 
+    /// What remains in the database when the connector is deleted, and how to remove it.
     fn leaves_behind(&self, config: &Config) -> Option<String> {
         let slot = config.text("slot.name");
         let publication = identifier(config.text("publication.name"));
@@ -138,6 +145,7 @@ fn key_of(error: &ConnectError) -> &'static str {
 }
 
 /// Finds what would make the task fail at its start. It changes nothing.
+/// An `Err` is about the server as a whole, and the list has the errors of particular keys.
 async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     let catalog = match settings.endpoint.try_connect().await {
         Ok(client) => Catalog::new(client).await?,
@@ -148,6 +156,7 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     }
 
     let tables = publication::captured(&catalog.tables().await?, settings)?;
+    // This fails if two tables would share a topic.
     if let Err(error) = capture::add_topics(&mut Topics::default(), &tables, settings) {
         return Ok(vec![error]);
     }
@@ -166,6 +175,7 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     let slot = slot::find(&catalog, settings.slot()).await?;
     errors.extend(slot.and_then(|slot| slot.conflict(settings.slot())).map(|why| ConfigError::new("slot.name", why)));
     errors.extend(slot::other_user(&catalog, settings).await?.map(|why| ConfigError::new("slot.name", why)));
+    // The plan is not run. Its inner error says why the publication cannot be set up.
     errors.extend(publication::plan(&catalog, settings).await?.err());
     Ok(errors)
 }

@@ -70,14 +70,18 @@ pub(super) fn partition(prefix: &str) -> SourcePartition {
 }
 
 impl Offset {
+    /// Parses an offset of this connector or of Debezium. A missing position or an invalid value is a fatal error.
     pub(super) fn read(stored: &SourceOffset) -> Result<Offset> {
         let number = |key: &str| match stored.get(key).filter(|value| !value.is_null()) {
             Some(value) => value.as_u64().map(Some).ok_or_else(|| invalid(key)),
             None => Ok(None),
         };
         let is_true = |key: &str| stored.get(key) == Some(&Value::Bool(true));
+
         let lsn = number("lsn")?;
+        // An offset without a commit position, such as a snapshot's, resumes at its last processed position.
         let resume = number("lsn_commit")?.or(number("lsn_proc")?).or(lsn).ok_or_else(|| invalid("lsn"))?;
+        // These types are within a transaction. After a COMMIT, the offset has no partial one.
         let kinds = ["BEGIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "MESSAGE"];
         let kind = kinds.into_iter().find(|kind| stored.get("messageType").is_some_and(|stored| stored == kind));
         let count = match kind {
@@ -90,6 +94,7 @@ impl Offset {
             (Some(kind), Some(xid), Some(lsn)) => Some(Partial { xid: xid as u32, lsn: Lsn(lsn), count, kind }),
             _ => None,
         };
+
         let in_snapshot = is_true("snapshot") || stored.get("snapshot").is_some_and(|kind| kind == "INITIAL");
         let is_unfinished = in_snapshot && !is_true("snapshot_completed") && !is_true("last_snapshot_record");
         let snapshot = if is_unfinished { Some(Progress::read(stored)?) } else { None };
@@ -124,11 +129,13 @@ impl Offset {
 }
 
 impl Progress {
+    /// Debezium's offsets lack these keys, so its unfinished snapshot starts again.
     fn read(stored: &SourceOffset) -> Result<Progress> {
         let text = |key: &str, missing| stored.get(key).and_then(Value::as_str).unwrap_or(missing);
         let done = serde_json::from_str(text("snapshot_tables_done", "[]"));
         let cursor: Option<(u32, Vec<String>, Vec<String>)> =
             serde_json::from_str(text("snapshot_cursor", "null")).map_err(|_| invalid("snapshot_cursor"))?;
+        // Without a usable cursor, its table is read from the start.
         let cursor = cursor.filter(|(_, columns, values)| !columns.is_empty() && columns.len() == values.len());
         Ok(Progress {
             done: done.map_err(|_| invalid("snapshot_tables_done"))?,

@@ -86,6 +86,7 @@ pub(super) enum Event {
     Type,
 }
 
+/// Decodes one message. `wire` turns a decoding error into a failure of the connection.
 pub(super) fn decode(mut body: Bytes) -> Result<Event> {
     let body = &mut body;
     Ok(match body.try_get_u8().wire()? {
@@ -95,6 +96,7 @@ pub(super) fn decode(mut body: Bytes) -> Result<Event> {
             xid: body.try_get_u32().wire()?,
         },
         b'C' => {
+            // This skips the flags, and the position at which the commit record starts.
             take(body, 9)?;
             Event::Commit { end: lsn(body)? }
         }
@@ -103,10 +105,12 @@ pub(super) fn decode(mut body: Bytes) -> Result<Event> {
         kind @ (b'I' | b'U' | b'D') => Event::Change(change(kind, body)?),
         b'T' => {
             let count = body.try_get_u32().wire()?;
+            // This skips the options, CASCADE and RESTART IDENTITY.
             take(body, 1)?;
             Event::Truncate((0..count).map(|_| body.try_get_u32().wire()).collect::<Result<_>>()?)
         }
         b'M' => {
+            // The byte of flags precedes the message's position, which is not needed.
             let is_transactional = take(body, 9)?[0] & 1 == 1;
             Event::Message { is_transactional, prefix: string(body)?, content: counted(body)? }
         }
@@ -119,11 +123,13 @@ pub(super) fn lsn(body: &mut Bytes) -> Result<Lsn> {
     body.try_get_u64().wire().map(Lsn)
 }
 
+/// A string that ends with a zero byte.
 fn string(body: &mut Bytes) -> Result<String> {
     let length = memchr::memchr(0, body).unwrap_or(body.len());
     Ok(String::from_utf8_lossy(&take(body, length + 1)?[..length]).into_owned())
 }
 
+/// The bytes after a length of 32 bits.
 fn counted(body: &mut Bytes) -> Result<Bytes> {
     let length = body.try_get_u32().wire()?;
     take(body, length as usize)
@@ -146,11 +152,14 @@ fn relation(body: &mut Bytes) -> Result<Relation> {
     Ok(Relation { oid, schema, name, identity, columns })
 }
 
+/// Decodes an insert (`I`), an update (`U`) or a delete (`D`).
 fn change(kind: u8, body: &mut Bytes) -> Result<Change> {
     let mut change = Change { table: body.try_get_u32().wire()?, is_insert: kind == b'I', old: None, new: None };
+    // `N` precedes the new row, and `K` or `O` the old key or row.
     while let Ok(side) = body.try_get_u8() {
         *(if side == b'N' { &mut change.new } else { &mut change.old }) = Some(tuple(body)?);
     }
+    // The new row lacks an unchanged TOAST value, but the old row has it if it is part of the replica identity.
     if let (Some(old), Some(new)) = (&change.old, &mut change.new) {
         for (old, new) in old.iter().zip(new).filter(|(old, new)| **new == Cell::Unchanged && old.text().is_some()) {
             *new = old.clone();
@@ -177,6 +186,7 @@ pub(super) fn data_row(mut body: Bytes) -> Result<Vec<Cell>> {
     let count = body.try_get_u16().wire()?;
     let mut cell = |_| match usize::try_from(body.try_get_i32().wire()?) {
         Ok(length) => Ok(Cell::Text(Text::try_from(take(&mut body, length)?).wire()?)),
+        // A null has the length -1.
         Err(_) => Ok(Cell::Null),
     };
     (0..count).map(&mut cell).collect()
@@ -200,6 +210,7 @@ pub(super) fn copy_row(line: Bytes, cells: &mut Vec<Cell>) -> Result<()> {
     Ok(())
 }
 
+/// Resolves the backslash escapes of COPY's text format.
 fn unescape(mut field: &str) -> String {
     let mut text = String::with_capacity(field.len());
     while let Some((plain, escaped)) = field.split_once('\\') {

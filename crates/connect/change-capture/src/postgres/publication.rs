@@ -60,12 +60,14 @@ pub(super) async fn subsets(catalog: &Catalog, settings: &Settings) -> Result<BT
 #[derive(Clone, Default)]
 pub(super) struct Publication {
     has_all_tables: bool,
+    /// Whether it reports the changes of partitions under their root's name.
     pub is_via_root: bool,
     /// The tables that it lists.
     tables: BTreeSet<u32>,
     schemas: BTreeSet<u32>,
     /// The tables that it lists with their columns.
     with_columns: BTreeSet<u32>,
+    /// Whether it reports stored generated columns.
     has_stored_columns: bool,
     has_all_operations: bool,
     /// Whether it reports updates or deletes.
@@ -81,6 +83,7 @@ impl Publication {
         Publication { server_version, has_stored_columns, needs_identity: true, ..Publication::default() }
     }
 
+    /// Whether the table is published. An unlogged table never is.
     pub(super) fn contains(&self, table: &Listed) -> bool {
         table.is_logged
             && (self.has_all_tables || self.schemas.contains(&table.schema_oid) || is_in(&self.tables, table))
@@ -88,7 +91,9 @@ impl Publication {
 
     /// Why PostgreSQL rejects updates and deletes on a table of this publication, and the remedy.
     fn blocks(&self, table: &Listed) -> Option<&'static str> {
+        // These are the generated columns of the replica identity: `v` for a virtual one, and `s` for a stored one.
         let generated = if table.has_full_identity { &table.generated } else { &table.generated_in_key };
+        // An unlogged table is not published, and for a partitioned table the identities of its partitions count.
         if !self.needs_identity || !table.is_logged || table.is_partitioned {
             None
         } else if !table.has_identity {
@@ -105,6 +110,7 @@ impl Publication {
     }
 }
 
+/// Whether `set` has the table, or a partitioned table that contains it.
 fn is_in(set: &BTreeSet<u32>, table: &Listed) -> bool {
     table.ancestors.iter().chain([&table.oid]).any(|oid| set.contains(oid))
 }
@@ -187,6 +193,7 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
         let sql = format!("{LOCK_TIMEOUT}; LOCK {list} IN SHARE MODE; ALTER PUBLICATION {name} ADD TABLE {list}");
         match catalog.execute(&sql).await {
             Ok(()) => tracing::info!(table = table.id(), "added a table to the publication"),
+            // The lock timeout has expired.
             Err(error) if error.message.contains("(SQLSTATE 55P03)") => {}
             // The report of unpublished tables names it.
             Err(_) => continue,
@@ -206,7 +213,10 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
 
     // The existing tables without a key get the identity that the guard gives to later ones.
     let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
-    let is_guarded = is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, true).await?;
+    // The guard is an event trigger that sets a replica identity after DDL.
+    let is_new_publication = true;
+    let is_guarded =
+        is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, is_new_publication).await?;
     for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
         let selection = &settings.selection;
         let lacks_identity = table.is_logged && !table.is_partitioned && !table.has_identity;
@@ -214,6 +224,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             || selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)?
         {
             statements.push(format!("{LOCK_TIMEOUT}; ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
+            // The checks below see the table as it will be after this statement.
             table.has_identity = true;
             table.has_full_identity = true;
             altered.push(table.clone());
@@ -233,6 +244,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
 
     let mut captured = captured(&tables, settings)?;
     captured.retain(|table| table.is_logged);
+    // An older server does not stream generated columns, so the records of such a table need `message.key.columns`.
     for table in captured.iter().filter(|table| !table.has_full_identity && !table.generated_in_key.is_empty()) {
         if catalog.version < GENERATED_VERSION && !settings.selection.has_key_columns(&table.id())? {
             return Ok(Err(ConfigError::new("table.include.list", format!("{}: {PARTIAL_KEY}", table.id()))));
@@ -240,6 +252,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     }
 
     let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
+    // The signal table must be published too, unless it is captured anyway or that would block its updates.
     let signals = tables.iter().find(|table| table.is_logged && settings.is_signal_table(&table.schema, &table.name));
     let signals = signals
         .filter(|signal| target.blocks(signal).is_none() && captured.iter().all(|other| other.oid != signal.oid));
@@ -249,6 +262,8 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     Ok(last.map(|last| statements.into_iter().chain(last).collect()))
 }
 
+/// The statement that creates or extends the publication, or `None` if none is needed. `target` is the existing or the
+/// planned publication. `tables` has all tables of the database, and `captured` those to publish.
 fn statement(
     existing: Option<Publication>,
     target: &Publication,
@@ -261,11 +276,13 @@ fn statement(
     let via_root = settings.config.flag("publish.via.partition.root");
     let generated = if target.has_stored_columns { ", publish_generated_columns = stored" } else { "" };
     let options = format!(" WITH (publish_via_partition_root = {via_root}{generated})");
+
     let wanted: BTreeSet<u32> = captured.iter().map(|table| table.oid).collect();
     // Another connector may share the publication, so tables are only ever added.
     let missing =
         captured.iter().filter(|table| existing.as_ref().is_none_or(|existing| !existing.tables.contains(&table.oid)));
     let list = missing.map(Listed::sql).collect::<Vec<_>>().join(", ");
+
     match (settings.config.text(MODE), existing) {
         ("disabled", None) => reject("does not exist; create it, or use another mode"),
         ("no_tables", None) => Ok(Some(format!("CREATE PUBLICATION {name}{options}"))),
@@ -295,6 +312,7 @@ fn statement(
     }
 }
 
+/// Fails if the publication would block updates and deletes on one of `tables`. `alternative` is a further remedy.
 fn check_identities<'a>(
     publication: &Publication,
     tables: impl Iterator<Item = &'a Listed>,
@@ -330,6 +348,7 @@ pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Lis
             if let Err(error) = check_identities(&publication, [table].into_iter(), "do not publish them") {
                 settings.warn(&table.id(), "blocked", error.message);
             }
+        // A partitioned table has no rows of its own, so only its partitions are reported.
         } else if !table.is_partitioned && settings.selection.captures(&table.schema, &table.name)? {
             let message = "the publication lacks the table, so its changes are not captured; add it, or leave it out \
                 of the lists";
@@ -348,6 +367,7 @@ pub(super) async fn unpublished(catalog: &Catalog, settings: &Settings, tables: 
     Ok(names(tables.iter().map(Listed::id).filter(|id| !published.contains(id)).collect()))
 }
 
+/// The names as a list of limited length for a message, or `None` if there are none.
 fn names(mut names: Vec<String>) -> Option<String> {
     if names.len() > MAX_NAMED_TABLES {
         let more = names.split_off(MAX_NAMED_TABLES).len();

@@ -63,10 +63,12 @@ impl Feed {
             literal(&identifier(settings.publication())),
             if version >= MESSAGES_VERSION { ", messages 'true'" } else { "" },
         );
+        // `W` is the CopyBothResponse, with which the stream begins.
         wire.start_copy(&command, b'W').await?;
         Ok(Feed::over(wire, process, stored))
     }
 
+    /// Splits a connection that is already streaming, and spawns the task that writes its status updates.
     fn over(wire: Wire, process: i32, stored: watch::Receiver<Lsn>) -> Feed {
         let (received, requests) = watch::channel(Lsn::default());
         let wants_reply = Arc::new(AtomicBool::new(false));
@@ -84,6 +86,7 @@ impl Feed {
     }
 
     /// Like [`Reader::fill`], but it returns false after `wait`.
+    /// True means that the socket may have more bytes.
     pub(super) async fn fill(&mut self, wait: Duration) -> Result<bool> {
         let outcome = timeout(wait, self.reader.fill()).await;
         let now = Instant::now();
@@ -98,6 +101,7 @@ impl Feed {
         let mut body = loop {
             match self.reader.buffered()? {
                 None => return Ok(None),
+                // CopyData has an item. CopyDone or CommandComplete ends the stream.
                 Some((b'd', body)) => break body,
                 Some((b'c' | b'C', _)) => return Err(Error::failed("PostgreSQL is shutting down")),
                 Some(_) => {}
@@ -106,10 +110,13 @@ impl Feed {
         let size = body.len();
         let kind = body.try_get_u8().wire()?;
         let position = lsn(&mut body)?;
+        // `w` is WAL data, and the other kind is a keepalive.
         if kind == b'w' {
+            // This skips the end of the WAL and the server's clock.
             take(&mut body, 16)?;
             return Ok(Some(Item::Event(pgoutput::decode(body)?, position, size)));
         }
+        // A keepalive's last byte is 1 if the server requests a response. Only that wakes `report`.
         self.received.send_if_modified(|received| {
             *received = position;
             body.last() == Some(&1)
@@ -118,6 +125,8 @@ impl Feed {
     }
 }
 
+/// Sends a status update at each interval, when an offset is stored, and when the server requests one. The flush
+/// position is the stored one, because the server may remove the WAL before it.
 async fn report(
     mut writer: Writer,
     mut stored: watch::Receiver<Lsn>,
@@ -141,6 +150,7 @@ async fn report(
     }
 }
 
+/// Encodes a standby status update: the written, flushed and applied positions, and the time since 2000.
 fn status_update(written: Lsn, flushed: Lsn, wants_reply: bool, out: &mut BytesMut) -> std::io::Result<()> {
     let mut body = vec![b'r'];
     for position in [written, flushed, flushed] {

@@ -2,6 +2,8 @@
 //!
 //! Every user of the database may write such a message, so the task obeys one only while a session of its own user
 //! has the message's digest as its `application_name`. The sender keeps that session until the signal is stored.
+//!
+//! A signal is a command for the task, such as the request for an incremental snapshot.
 
 use std::time::Duration;
 
@@ -25,12 +27,15 @@ pub(super) const MESSAGE_PREFIX: &str = "vltava.signal.";
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(75);
 const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The signal in a row of the signal table, whose first three columns are its id, type and data.
 pub(super) fn of_row(cells: &[Cell]) -> Result<Signal> {
     let [id, kind, data, ..] = cells else { return Err(Error::data("a signal needs the columns id, type and data")) };
     let [id, kind] = [id, kind].map(|cell| cell.text().unwrap_or_default().to_owned());
     Ok(Signal { id, kind, data: data.text().filter(|text| !text.is_empty()).into() })
 }
 
+/// The `application_name` that vouches for a message. PostgreSQL keeps 63 characters, so it has only a part of the
+/// digest.
 fn session_name(settings: &Settings, content: &[u8]) -> String {
     format!("Vltava signal {:.48}", hex(digest(&SHA256, &[settings.slot().as_bytes(), content].concat()).as_ref()))
 }
@@ -66,17 +71,20 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
         return Err(Error::data("the connector has no replication slot; send the signal when its task is streaming"));
     }
 
+    // A request for a snapshot is checked here, so that the sender gets the error. Each job reads one table.
     if let Action::Execute(request) = action {
         let tables = publication::streamed(&catalog, settings).await?;
         let names: Vec<String> = tables.iter().map(Listed::id).collect();
         for job in request.jobs(&settings.config, &names)? {
             // A job that replaces rows can also read a table without a key.
             if let Some(index) = names.iter().position(|name| *name == job.table).filter(|_| !job.replaces) {
+                // Any other job needs a key in whose order to read.
                 chunks::order(&catalog, &tables[index], &job).await.map_err(|error| error.context(&job.table))?;
             }
         }
     }
 
+    // The signal's commit does not wait for synchronous standbys.
     catalog.execute("SET synchronous_commit = local").await?;
     let Some(table) = table(&catalog, settings).await? else { return send_message(&catalog, settings, signal).await };
     let data = signal.data.as_str().map_or_else(|| signal.data.to_string(), str::to_owned);
@@ -85,7 +93,9 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
     catalog.execute(&insert).await.map_err(|error| error.context("cannot write the signal"))
 }
 
+/// Writes the signal as a logical decoding message, and waits until the task has stored an offset after it.
 async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -> Result<()> {
+    // `source` is Debezium's name for the channel through the database.
     if !has_channel(&settings.config, "source") {
         return Err(Error::data("add `source` to `signal.enabled.channels`"));
     }
@@ -96,6 +106,7 @@ async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -
     let name = settings.slot();
     catalog.execute(&format!("SET application_name = '{}'", session_name(settings, content.as_bytes()))).await?;
     // With a transaction id, the commit flushes the message.
+    // `false` makes the message non-transactional. The function returns its position.
     let message = format!("pg_logical_emit_message(false, '{MESSAGE_PREFIX}{name}', {})", literal(&content));
     let end: Lsn = catalog.value::<String>(&format!("SELECT {message}::text, txid_current()")).await?.parse()?;
     let deadline = tokio::time::Instant::now() + DELIVERY_TIMEOUT;

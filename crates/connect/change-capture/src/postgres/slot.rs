@@ -50,6 +50,7 @@ pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Slot>> 
 
 /// Why the slot is taken, if another of Vltava's connectors streams from it. Each would miss what the other confirms.
 pub(super) async fn other_user(catalog: &Catalog, settings: &Settings) -> Result<Option<String>> {
+    // The connector's name follows the prefix `Vltava ` in the `application_name` of its stream.
     let sql = "SELECT substr(application_name, 8) FROM pg_replication_slots JOIN pg_stat_activity ON pid = active_pid
         WHERE slot_name = $1 AND application_name LIKE 'Vltava %' AND application_name <> $2";
     let rows = catalog.query(sql, &[&settings.slot(), &settings.application]).await?;
@@ -59,6 +60,7 @@ pub(super) async fn other_user(catalog: &Catalog, settings: &Settings) -> Result
     }))
 }
 
+/// The end of the WAL, or on a standby the position up to which it is applied.
 pub(super) async fn wal_end(catalog: &Catalog) -> Result<Lsn> {
     catalog.value::<String>(WAL_END).await?.parse()
 }
@@ -79,6 +81,7 @@ pub(super) async fn find_released(catalog: &Catalog, name: &str) -> Result<Optio
     }
 }
 
+/// Drops the slot if it exists, once no connection uses it.
 pub(super) async fn remove(catalog: &Catalog, name: &str) -> Result<()> {
     if find_released(catalog, name).await?.is_some() {
         catalog.query("SELECT pg_drop_replication_slot($1)", &[&name]).await?;
@@ -98,6 +101,7 @@ impl Slot {
 /// Where to continue in `slot`, or whether to start again with a new one. It fails if changes would be missed, unless the
 /// settings allow that. `divergence` says why the slot's WAL is not that of the stored offset. `follows_loss` says that
 /// the cluster was restored or has failed over since the offset was stored.
+/// That is the Kafka cluster. A `Gap` in the result describes changes that the task skips.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
@@ -111,7 +115,9 @@ pub(super) fn continuation(
         return Err(Error::fatal(conflict));
     }
 
+    // `confirmed` is the earliest position from which the slot can stream. It is `None` if the slot is unusable.
     let confirmed = slot.filter(|slot| !slot.is_invalidated).and_then(|slot| slot.confirmed);
+    // Without an offset, a usable slot continues at its own position, with a snapshot if the mode takes one.
     let Some(stored) = stored else {
         let snapshot = settings.takes_snapshot().then(Default::default);
         let offset = confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() });
@@ -121,6 +127,7 @@ pub(super) fn continuation(
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
     let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
     let repairs = settings.config.flag(AUTO_REPAIR);
+    // Each arm either decides, or gives the slot's problem and the end of the changes that were missed.
     let (problem, end) = match confirmed {
         None if slot.is_none() => ("does not exist".to_owned(), wal_end),
         None => ("was invalidated, for example by `max_slot_wal_keep_size`".to_owned(), wal_end),
@@ -131,6 +138,7 @@ pub(super) fn continuation(
                 stored.resume
             );
             let remedy = "; reset the connector's offsets to take a new snapshot";
+            // In this case, the task starts again by itself only if it also has `auto.repair`.
             return start_again(problem, remedy, may_start_again && repairs, settings);
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
@@ -154,6 +162,7 @@ pub(super) fn continuation(
         stored.resume,
         time.map(|time| format!(" (reached at {time})")).unwrap_or_default(),
     );
+    // `offset.mismatch.strategy` can accept the gap.
     if let Some(resume) = confirmed.filter(|_| trusts_slot) {
         let message = format!("{missed}; `offset.mismatch.strategy` continues at the slot");
         let gap = Gap { subject: "slot", message, starts_again: false };
@@ -165,12 +174,14 @@ pub(super) fn continuation(
     start_again(missed, &remedy, may_start_again, settings)
 }
 
-/// A task that fails reports the gap too, because a reset of the offsets removes all other evidence of it.
+/// Starts with a new slot if `is_allowed`, and fails otherwise. A task that fails reports the gap too, because a reset
+/// of the offsets removes all other evidence of it.
 fn start_again(message: String, remedy: &str, is_allowed: bool, settings: &Settings) -> Result<Start> {
     let gap = Gap { subject: "slot", message, starts_again: true };
     if is_allowed {
         return Ok(Start::NewSlot(Some(gap)));
     }
+    // This stores a warning that copies differ. `None` says that nothing has kept `auto.repair` from a read.
     gap.raise(&settings.config, None);
     let repair = ". Set `snapshot.mode=when_needed`, so that `auto.repair` reads all tables again";
     Err(Error::fatal(gap.message + if settings.config.flag(AUTO_REPAIR) { repair } else { remedy }))
@@ -197,10 +208,12 @@ pub(super) async fn export_now(settings: &Settings, run_id: &str) -> Result<Expo
     export(settings, &name, "TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT").await
 }
 
+/// Creates a slot on a new connection, which must stay open while its snapshot is imported.
 async fn export(settings: &Settings, name: &str, options: &str) -> Result<Exported> {
     let mut connection = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
     let row = connection.query(&format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name))).await;
     match &row.map_err(|error| error.context(format!("cannot create the replication slot {name}")))?[..] {
+        // The response has the slot's name, its consistent point, the snapshot's name and the plug-in.
         [_, lsn, snapshot, ..] => Ok(Exported { lsn: lsn.parse()?, name: snapshot.clone(), _connection: connection }),
         _ => Err(Error::failed(format!("the server exported no snapshot for the replication slot {name}"))),
     }

@@ -1,4 +1,6 @@
 //! Reads the existing rows with COPY, in key order, so that a restart can continue after the last stored key.
+//!
+//! The cursor is that key. A row's marker is its `source.snapshot`, which identifies the first and the last rows.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -26,6 +28,7 @@ pub(super) struct Snapshot {
     pub lsn: Lsn,
     pub progress: Progress,
     pending: Vec<Listed>,
+    /// The row filters and column lists of the publication, by table.
     subsets: BTreeMap<u32, Subset>,
     /// The kinds of generated columns to leave out.
     omitted: &'static str,
@@ -56,6 +59,7 @@ impl Snapshot {
             None => slot::wal_end(&capture.catalog).await?,
         };
 
+        // `true` is the marker of an ordinary row. All rows have the snapshot's position, and no previous commit.
         let mut source = Source::new("true");
         source.xid = wire.query("SELECT txid_snapshot_xmax(txid_current_snapshot())").await?.concat().parse().ok();
         source.time_us = now_us();
@@ -79,6 +83,7 @@ impl Snapshot {
         };
 
         // A scan that is run again must return its rows in the same order.
+        // A rollback to the savepoint releases the tables that were read since, and keeps the snapshot.
         let process =
             wire.query("SET synchronize_seqscans = off; SAVEPOINT unlocked; SELECT pg_backend_pid()").await?.concat();
         let mut snapshot = Snapshot { wire, process, lsn, progress, pending, subsets, omitted, source, rows: 0 };
@@ -102,9 +107,11 @@ impl Snapshot {
         Ok(())
     }
 
+    /// The rows that this snapshot will read. The stream before it can drop their inserts and updates.
     pub(super) async fn unread(&self, capture: &Capture) -> Result<Unread> {
         // A user's query may leave rows out, so it does not make their changes redundant.
         let whole = self.pending.iter().filter(|table| capture.settings.snapshot_query(&table.id()).is_none());
+        // `check_cursor` has moved the cursor's table to the front.
         let split = match (&self.progress.cursor, self.pending.first()) {
             (Some(cursor), Some(table)) => order(capture, table).await?.map(|key| (cursor.clone(), key)),
             _ => None,
@@ -116,6 +123,7 @@ impl Snapshot {
     ///
     /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
     pub(super) async fn run(mut self, capture: &mut Capture) -> Result<Offset> {
+        // An open incremental read must start again. Otherwise copies would remove the rows that this snapshot repeats.
         capture.queue_mut().abandon_read();
         let total = self.progress.done.len() + self.pending.len();
         for listed in std::mem::take(&mut self.pending) {
@@ -139,12 +147,14 @@ impl Snapshot {
         Offset { resume: self.lsn, partial: None, time_us: self.source.time_us, snapshot: Some(self.progress.clone()) }
     }
 
+    /// Reads one table, after the cursor if there is one. `total` is the number of tables, for the status.
     async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
         self.lock(listed).await?;
         let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
         let settings = capture.settings.clone();
         let key = order(capture, listed).await?;
         let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
+        // This is set if a task with `auto.repair` has resumed. An earlier run may have written some of these rows.
         if capture.repeats_until.is_some() && !scan.table.is_keyed() {
             capture.report_keyless_repeats(&scan.table.id);
         }
@@ -158,8 +168,10 @@ impl Snapshot {
 
         let mut cells = Vec::new();
         let mut rows = 0_u64;
+        // If a query without an order has to run again, `reread` skips the rows that were emitted before.
         let mut reread = Reread::default();
         loop {
+            // CopyData (`d`) has a row, and ReadyForQuery (`Z`) ends the COPY.
             let line = match self.wire.reader.next().await.map_err(|error| scan.classify(error))? {
                 (b'd', line) if !reread.skips(Some(&line))? => line,
                 (b'Z', _) if !reread.skips(None)? => break,
@@ -167,10 +179,12 @@ impl Snapshot {
             };
 
             if capture.is_full() {
+                // `cells` still has the previous row, which is the last of the batch.
                 if rows > 0 {
                     self.progress.cursor = scan.cursor(listed.oid, &cells);
                 }
                 self.report(capture, listed, rows, total);
+                // The worker takes no batch, as in a pause. The wait is boxed to keep this future small.
                 if waiting::is_blocked(&capture.batches).await {
                     Box::pin(self.wait_unlocked(capture, listed, &scan)).await?;
                     reread.restart();
@@ -189,6 +203,7 @@ impl Snapshot {
             rows += 1;
         }
 
+        // The very first row of the snapshot keeps its marker, even if it is its table's only row.
         if let Some(last) = capture.events.records.last_mut().filter(|_| rows > 0 && self.source.marker != "first") {
             set_marker(last, "last_in_data_collection");
         }
@@ -196,6 +211,7 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Starts the COPY of the rows after the cursor, and waits for its CopyOutResponse (`H`).
     async fn start(&mut self, scan: &Scan) -> Result<()> {
         self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.after(self.progress.cursor.as_ref())), b'H').await
     }
@@ -203,6 +219,7 @@ impl Snapshot {
     /// Releases the table until the worker has taken the batch, and then runs the query again. See [`waiting`].
     async fn wait_unlocked(&mut self, capture: &mut Capture, listed: &Listed, scan: &Scan) -> Result<()> {
         capture.catalog.execute(&format!("SELECT pg_cancel_backend({})", self.process)).await?;
+        // The rest of the COPY is discarded, up to ReadyForQuery (`Z`). SQLSTATE 57014 is the expected cancellation.
         loop {
             match self.wire.reader.next().await {
                 Ok((b'Z', _)) => break,
@@ -219,6 +236,8 @@ impl Snapshot {
 
     /// Locks the table against DDL. A table that was rewritten after the snapshot's start would look empty.
     async fn lock(&mut self, listed: &Listed) -> Result<()> {
+        // The empty SELECT takes the lock. The count compares the files in the snapshot's catalog with the present
+        // ones.
         let sql = format!(
             "SELECT FROM {table} LIMIT 0; SELECT count(*) FROM pg_class WHERE relfilenode <> pg_relation_filenode(oid) \
              AND (oid = {oid} OR oid IN (SELECT relid FROM pg_partition_tree({oid}::oid::regclass)))",
@@ -231,6 +250,7 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Shows the progress in the task's status.
     fn report(&self, capture: &Capture, listed: &Listed, rows: u64, total: usize) {
         let detail = json!({
             "table": listed.id(),
@@ -245,6 +265,7 @@ impl Snapshot {
 }
 
 /// The key in whose order the table is read.
+/// It is `None` for a user's query, and if no unique key is free of nulls.
 async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
     if capture.settings.snapshot_query(&table.id()).is_some() {
         return Ok(None);
@@ -253,6 +274,8 @@ async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
 }
 
 impl Scan {
+    /// Builds the table's schemas and its query. `subset` has the publication's row filter and column list, `omitted`
+    /// the kinds of generated columns to leave out, and `query` is the user's own.
     pub(super) async fn new(
         capture: &mut Capture,
         listed: &Listed,
@@ -262,6 +285,7 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
+        // Column ids let consumers follow renamed columns.
         let ids = capture.columns.identify_current(&capture.catalog, &definition).await?;
         let mut table = capture.table(definition)?;
         table.set_ids(&ids);
@@ -271,18 +295,23 @@ impl Scan {
                 "row-level security may hide rows from the snapshot; give the user BYPASSRLS",
             );
         }
+
         let columns = &table.definition.columns;
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
+        // The rows have no order if the publication leaves out a column of the key.
         let order = key.and_then(|key| {
             let positions: Vec<usize> = key.columns.iter().map(position).collect::<Option<_>>()?;
             Some((key, positions))
         });
+
+        // The line break ends a comment at the end of the user's query.
         let (from, available) = match query {
             Some(query) => (format!("({query}\n)"), Some(capture.catalog.result_columns(query).await?)),
             None => (listed.sql(), None),
         };
         // A user's query decides on its rows, and may lack the filter's columns.
         let row_filter = subset.row_filter.filter(|_| available.is_none()).unwrap_or_else(|| "true".to_owned());
+        // A column that is not needed or not available is selected as NULL, so that the others keep their positions.
         let select = |(index, name): (usize, &String)| {
             let is_needed = table.uses(index) || order.as_ref().is_some_and(|(_, key)| key.contains(&index));
             let is_available = available.as_ref().is_none_or(|names| names.contains(name));
@@ -306,8 +335,10 @@ impl Scan {
     }
 
     /// Without an order, each restart would send the same rows again and fail at the same value.
+    /// So errors that depend on the data become fatal, and the task does not restart.
     fn classify(&self, error: Error) -> Error {
         let is_in = |class: &&str| error.message.contains(&format!("(SQLSTATE {class}"));
+        // The classes are cardinality violations, data exceptions, program limits, PL/pgSQL errors and internal errors.
         if self.order.is_none() && ["21", "22", "54", "P0", "XX"].iter().any(is_in) {
             Error::fatal(error)
         } else {
@@ -315,6 +346,7 @@ impl Scan {
         }
     }
 
+    /// The cursor at the row `cells`, or `None` if the rows have no order.
     fn cursor(&self, table: u32, cells: &[Cell]) -> Option<Cursor> {
         let (key, positions) = self.order.as_ref()?;
         let values =

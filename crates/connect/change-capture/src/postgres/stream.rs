@@ -1,4 +1,7 @@
 //! Turns the replication stream into batches, and tracks the position to resume from.
+//!
+//! The capture holds the batch that is being built, and the backfill runs incremental snapshots beside the stream. A
+//! Relation message describes a table before its changes. A report on a table says that its copies may differ from it.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -35,7 +38,9 @@ const MAX_TABLES: usize = 200_000;
 
 /// The part of the stream before a snapshot.
 pub(super) struct Backlog {
+    /// The snapshot's position.
     pub end: Lsn,
+    /// The rows that the snapshot will read, whose inserts and updates are dropped.
     pub unread: Unread,
 }
 
@@ -78,6 +83,7 @@ impl<'a> Stream<'a> {
             backlog,
             tables: HashMap::new(),
             unconfirmed: HashMap::new(),
+            // `false` is the value of `source.snapshot`.
             source: Source::new("false"),
             last_commit,
             commit: Lsn::default(),
@@ -96,12 +102,16 @@ impl<'a> Stream<'a> {
         }
 
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
+        // The longest wait for input, so that heartbeats and offsets are on time.
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
         let mut silence = Silence::new(settings.config.warnings());
 
         loop {
+            // This looks for DDL that has changed rows without events.
             self.capture.check_drift().await?;
             self.capture.schedule_repairs().await?;
+            // Incremental snapshots read nothing during a backlog. `is_busy` says that the next step needs no further
+            // input.
             let is_busy = self.backfill.step(self.capture, &self.offset, self.backlog.is_none()).await?;
             let wait = if is_busy { Duration::ZERO } else { tick };
             let has_more = feed.fill(wait).await?;
@@ -126,6 +136,7 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Appends a heartbeat record and runs `heartbeat.action.query`, if the interval has passed.
     async fn heartbeat(&mut self) -> Result<()> {
         let Capture { settings, catalog, events, .. } = &mut *self.capture;
         let Some(interval) = settings.heartbeat_interval().filter(|_| Instant::now() >= self.next_heartbeat) else {
@@ -139,9 +150,11 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Handles one item of the stream. It breaks at the end of the backlog.
     async fn process(&mut self, item: Item) -> Result<ControlFlow<()>> {
         let end = self.backlog.as_ref().map_or(Lsn(u64::MAX), |backlog| backlog.end);
         match item {
+            // Within a transaction, a keepalive must not move the offset.
             Item::Keepalive(_) if self.current.is_some() => {}
             Item::Keepalive(lsn) | Item::Event(Event::Begin { commit: lsn, .. }, ..) if lsn >= end => {
                 return Ok(ControlFlow::Break(()));
@@ -150,6 +163,7 @@ impl<'a> Stream<'a> {
             Item::Event(Event::Message { is_transactional: false, .. }, lsn, _) if lsn > end => {
                 return Ok(ControlFlow::Break(()));
             }
+            // The offset follows keepalives, so that the slot releases WAL while the captured tables are idle.
             Item::Keepalive(lsn) if lsn > self.offset.resume => {
                 self.offset.resume = lsn;
                 self.offset.time_us = now_us();
@@ -163,6 +177,8 @@ impl<'a> Stream<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// Applies an event at `lsn` to the batch and the offset. The records of one that an earlier run has processed are
+    /// discarded.
     async fn event(&mut self, event: Event, lsn: Lsn) -> Result<()> {
         match event {
             Event::Begin { commit, time_us, xid } => {
@@ -170,6 +186,7 @@ impl<'a> Stream<'a> {
                 self.begin(time_us, xid, lsn);
             }
             Event::Commit { end } => {
+                // The offset stores this position, with which the next start can detect a restored database.
                 self.capture.last_commit = Some(self.commit);
                 self.complete(end);
                 self.capture.events.end(&self.source);
@@ -183,6 +200,7 @@ impl<'a> Stream<'a> {
                     Some(_) => "UPDATE",
                     None => "DELETE",
                 };
+                // If an incremental snapshot holds older rows of this table, they must precede the change.
                 if self.capture.queue().current().is_some()
                     && let Some(Some((_, table))) = self.tables.get(&change.table)
                 {
@@ -202,6 +220,7 @@ impl<'a> Stream<'a> {
             Event::Truncate(tables) => {
                 for oid in tables {
                     self.backfill.note_truncate(oid);
+                    // `None` emits all buffered rows of the table that are older than the truncate.
                     self.backfill.release(self.capture, &self.offset, oid, None).await?;
                     let repeated = self.advance(lsn, "TRUNCATE");
                     if let Some(Some((_, table))) = self.tables.get(&oid) {
@@ -211,6 +230,7 @@ impl<'a> Stream<'a> {
                                 Cause::new(Effect::Differs, &table.id, "truncate", SKIPPED_TRUNCATE),
                             );
                         }
+                        // A truncate has no row, and gets no header for a read.
                         self.source.part = None;
                         self.capture.events.truncate(table, &self.source);
                     }
@@ -219,12 +239,14 @@ impl<'a> Stream<'a> {
             }
             Event::Message { is_transactional, prefix, content } => {
                 let repeated = self.advance(lsn, "MESSAGE");
+                // Such a message stands alone, so it is complete at once.
                 if !is_transactional {
                     self.source.time_us = now_us();
                     self.source.xid = None;
                     self.source.origin = None;
                     self.complete(lsn);
                 }
+                // Signals never become records. One for another connector's slot is ignored.
                 if let Some(slot) = prefix.strip_prefix(signals::MESSAGE_PREFIX) {
                     let settings = &self.capture.settings;
                     let catalog = &self.capture.catalog;
@@ -242,6 +264,7 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
+    /// Opens a transaction. If an earlier run has stopped within this one, its BEGIN record is not repeated.
     fn begin(&mut self, time_us: i64, xid: u32, lsn: Lsn) {
         self.backfill.begin(xid);
         self.source.time_us = time_us;
@@ -253,11 +276,13 @@ impl<'a> Stream<'a> {
         let repeated = self.processed.map(|_| self.capture.events.records.len());
         self.capture.events.begin(&self.source);
         self.discard(repeated);
+        // The offset must not go back behind what the earlier run has processed.
         self.offset.partial = self.processed.or(self.current);
         self.offset.time_us = time_us;
     }
 
     /// Moves to an event. If an earlier run has processed it, this returns the batch's length for [`Self::discard`].
+    /// Outside a transaction, it does nothing.
     fn advance(&mut self, lsn: Lsn, kind: &'static str) -> Option<usize> {
         let current = self.current.as_mut()?;
         if lsn != current.lsn {
@@ -275,12 +300,14 @@ impl<'a> Stream<'a> {
         None
     }
 
+    /// Removes the records of a repeated event. `repeated` is the batch's length before that event.
     fn discard(&mut self, repeated: Option<usize>) {
         if let Some(length) = repeated {
             self.capture.events.records.truncate(length);
         }
     }
 
+    /// Moves the offset to `end`, after a transaction or a message outside of one.
     fn complete(&mut self, end: Lsn) {
         self.current = None;
         self.processed = None;
@@ -290,6 +317,8 @@ impl<'a> Stream<'a> {
         self.source.locate(self.last_commit, end);
     }
 
+    /// Handles a Relation message: it builds the table's schemas and column ids, and reports DDL that copies may not
+    /// follow.
     async fn relation(&mut self, relation: Relation) -> Result<()> {
         if self.tables.len() >= MAX_TABLES {
             return Err(Error::failed(format!("the stream has described {MAX_TABLES} tables, which is the limit")));
@@ -298,17 +327,20 @@ impl<'a> Stream<'a> {
             self.signal_table = Some(relation.oid);
         }
         // After DDL, the same key can have another text.
+        // So all buffered rows of an incremental snapshot are emitted first.
         self.backfill.release(self.capture, &self.offset, relation.oid, None).await?;
         if !self.capture.settings.selection.captures(&relation.schema, &relation.name)? {
             self.tables.insert(relation.oid, None);
             return Ok(());
         }
+
         let outside = || Error::failed("the server has described a table outside of a transaction");
         let current = self.current.ok_or_else(outside)?;
         let position = (self.commit.0, current.lsn.0);
         let streamed = column_ids::Streamed { position, xid: current.xid, time_us: self.source.time_us };
 
         let Capture { catalog, settings, columns, .. } = &mut *self.capture;
+        // The catalog must show any DDL of this transaction. That is impossible if its commit waits for this connector.
         let is_visible = visibility::wait_for_ddl(catalog, settings, relation.oid, current.xid).await?;
         let definition = catalog.definition(&relation).await?;
         let identified = if is_visible {
@@ -320,9 +352,11 @@ impl<'a> Stream<'a> {
             ));
             Identified { ids: columns.unchanged(&definition, streamed), doubt, unless_described_again: None }
         };
+        // If the message leaves the columns' identities open, a later change may confirm them.
         self.unconfirmed.remove(&relation.oid);
         self.unconfirmed.extend(identified.unless_described_again.map(|ids| (relation.oid, ids)));
 
+        // A table that the stream has described as not captured must have had another name too.
         let was_renamed = self.tables.get(&relation.oid).is_some_and(|known| {
             known.as_ref().is_none_or(|(old, _)| (&old.schema, &old.name) != (&relation.schema, &relation.name))
         });
@@ -343,6 +377,7 @@ impl<'a> Stream<'a> {
     }
 
     /// A change without a further message can show which columns the last one had.
+    /// That holds for a change after the position at which the catalog was read.
     fn confirm_ids(&mut self, oid: u32) {
         if self.unconfirmed.get(&oid).is_some_and(|(end, _)| self.commit >= *end)
             && let Some((_, names)) = self.unconfirmed.remove(&oid)
@@ -369,6 +404,7 @@ impl<'a> Stream<'a> {
             column.widen(current.sql, cell);
         }
 
+        // The new schemas have the same columns, so the headers with their ids stay.
         let column_headers = table.column_headers.clone();
         *table = self.capture.table(definition)?;
         table.column_headers = column_headers;
@@ -383,6 +419,7 @@ impl<'a> Stream<'a> {
         })
     }
 
+    /// Appends the records of an insert, an update or a delete.
     async fn change(&mut self, change: &Change) -> Result<()> {
         self.confirm_ids(change.table);
         if let Some(new) = &change.new {
@@ -400,15 +437,21 @@ impl<'a> Stream<'a> {
             _ => false,
         };
 
+        // An earlier run may have written the changes before `repeats_until`. Without exactly-once delivery, a table
+        // without a key then has rows twice, so it needs a new read unless one is already announced.
         let may_repeat = Some(self.commit) < self.capture.repeats_until && !self.capture.events.is_transactional;
         if may_repeat && !table.is_keyed() && self.capture.queue().part_of(&table.id).is_none() {
             self.capture.report_keyless_repeats(&table.id);
         }
+        // `part` is the header that relates the change to a new read of its table. If that read already has the
+        // change's rows, the change does not count as a part of it.
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
 
         let events = &mut self.capture.events;
         let source = &self.source;
+        // The snapshot will read an unread row. So of a key update that leads to one, only the delete of the old key
+        // remains.
         match (old, new) {
             (Some(old), Some(new)) if is_unread && table.changes_key(old, new)? => events.delete(table, old, source),
             _ if is_unread => Ok(()),

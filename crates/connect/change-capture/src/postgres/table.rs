@@ -70,11 +70,13 @@ pub(super) struct Table {
     has_old_key: bool,
     key: Option<Fields>,
     row: Fields,
+    /// Whether a value that does not fit its schema fails the task.
     is_strict: bool,
     settings: Arc<Settings>,
 }
 
 impl Table {
+    /// Builds the schemas of the key and the row. `ids` has the renames of the table's columns, if there were any.
     pub(super) fn new(
         definition: Definition,
         ids: Option<&ColumnIds>,
@@ -91,11 +93,15 @@ impl Table {
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
 
         let mut row: Vec<Conversion> = Vec::new();
+        // A column's rule is the name by which the lists and masks select it. That can be an earlier name, or the name
+        // in a partition's root.
         let rule = |column: &Column| {
             let Definition { schema, name, ancestors, .. } = &definition;
             selection.rule_name(schema, name, ancestors, &column.name, ids, config.warnings())
         };
         let rules = definition.columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
+        // The row has the columns that the lists allow and whose types have a mapping. Masks apply only to strings, so
+        // `admits` may leave out a masked column of another type.
         for (index, rule) in rules.iter().enumerate() {
             if selection.columns.allows(rule)?
                 && let Some(conversion) = convert(index, selection.mask(rule)?)
@@ -110,7 +116,8 @@ impl Table {
         for Conversion { field, .. } in row.iter_mut().filter(|conversion| conversion.looks_like_fixed_bits()) {
             field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
-        let row = Fields::new(schema_name("Value"), true, row)?;
+        let is_optional = true;
+        let row = Fields::new(schema_name("Value"), is_optional, row)?;
 
         for name in definition.unpublished.iter().map(|column| format!("{id}.{column}")) {
             if selection.columns.allows(&name)? {
@@ -122,12 +129,15 @@ impl Table {
 
         let configured = configured_key(&id, &definition, &names, settings)?;
         let key_columns = if configured.is_empty() { &definition.key } else { &configured };
+        // Keys are never masked.
         let key: Vec<Conversion> = key_columns.iter().filter_map(|index| convert(*index, None)).collect();
         if key.len() < key_columns.len() {
             let message =
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
         }
+        // The table's own key can expose an excluded or masked column. That is a warning, or with `auto.repair` an
+        // error.
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
@@ -149,6 +159,7 @@ impl Table {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
 
+        // `set_ids` fills in the column headers. Unlike a row's schema, that of a key is not optional.
         Ok(Table {
             column_headers: [None, None],
             varbit_header,
@@ -166,6 +177,7 @@ impl Table {
         })
     }
 
+    /// Sets the headers with which consumers follow renamed columns.
     pub(super) fn set_ids(&mut self, ids: &ColumnIds) {
         self.column_headers = ids.headers(&self.row.schema, &self.settings.config);
     }
@@ -188,22 +200,28 @@ impl Table {
         self.key.is_some()
     }
 
+    /// The record's key, which is null for a table without one.
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::NULL) };
         if key.conversions.iter().any(|conversion| cells.get(conversion.index) == Some(&Cell::Unchanged)) {
             let problem = "has an unchanged TOAST value; remove that column from `message.key.columns`";
             return Err(Error::fatal(format!("a key of {} {problem}", self.id)));
         }
-        Ok(Data::new(key.schema.clone(), self.convert(key, cells, true, false)?))
+        // A key is always strict, because a replaced value could make two rows share it.
+        let is_strict = true;
+        let is_old = false;
+        Ok(Data::new(key.schema.clone(), self.convert(key, cells, is_strict, is_old)?))
     }
 
     pub(super) fn row(&self, cells: &[Cell]) -> Result<Value> {
-        self.convert(&self.row, cells, self.is_strict, false)
+        let is_old = false;
+        self.convert(&self.row, cells, self.is_strict, is_old)
     }
 
     /// The row before an update or delete, which has nulls outside the replica identity.
     pub(super) fn old_row(&self, cells: &[Cell]) -> Result<Value> {
-        self.convert(&self.row, cells, self.is_strict, true)
+        let is_old = true;
+        self.convert(&self.row, cells, self.is_strict, is_old)
     }
 
     /// Whether an old row has the whole key. A partition's identity can be smaller than that of its published root.
@@ -221,6 +239,7 @@ impl Table {
         self.settings.warn(&self.id, kind, message);
     }
 
+    /// Stores a warning that the table's copies differ from it, until a snapshot repairs them.
     pub(super) fn copy_differs(&self, kind: &str, message: &str) {
         self.settings.copy_differs(&self.id, kind, Some(&self.id), message);
     }
@@ -244,6 +263,8 @@ impl Table {
         Ok(text_differs && self.has_key(old) && self.key(old)? != self.key(new)?)
     }
 
+    /// Converts and masks the cells of `fields`. With `is_strict`, a value that does not fit is an error, and otherwise
+    /// it is replaced. `is_old` is for the row before a change, in which a required column can be null.
     fn convert(&self, fields: &Fields, cells: &[Cell], is_strict: bool, is_old: bool) -> Result<Value> {
         let mut values = Vec::with_capacity(fields.conversions.len());
         for conversion in &fields.conversions {
@@ -261,6 +282,7 @@ impl Table {
                 }
                 Some(Cell::Null) => conversion.absent.clone(),
                 Some(Cell::Unchanged) => match &conversion.placeholder {
+                    // This mask hides every value in the same way, so it applies to the placeholder too.
                     Some(placeholder) if matches!(conversion.mask, Some(Mask::Replace(_))) => placeholder.clone(),
                     // A sink must still recognize the placeholder, so it is not truncated or hashed.
                     Some(placeholder) => {
@@ -280,6 +302,7 @@ impl Table {
     }
 
     /// Warns if a reader cannot restore `text` from its converted value.
+    /// Each column reports only its first loss.
     fn check(&self, conversion: &Conversion, text: &str, value: &Value) {
         if conversion.checks_loss.load(Ordering::Relaxed)
             && let Some(loss) = conversion.codec.loss(text)
@@ -320,6 +343,7 @@ impl Table {
 /// The positions of the columns in `message.key.columns`. Without any, it checks the table's own key.
 fn configured_key(id: &str, definition: &Definition, names: &[String], settings: &Settings) -> Result<Vec<usize>> {
     let (configured, is_complete) = settings.selection.key_columns(id, names)?;
+    // A partial key has a generated column that the stream lacks, so only a complete configured key can replace it.
     if definition.has_partial_key && (configured.is_empty() || !is_complete) {
         return Err(Error::fatal(format!("{id}: {PARTIAL_KEY}. Then reset the offsets for a new snapshot")));
     }
@@ -352,10 +376,15 @@ impl Conversion {
         };
         let has_length = schema.kind == Type::String
             && matches!(&column.sql, SqlType::Named(name) if name == "varchar" || name == "bpchar");
+        // The modifier of these types is the declared length plus 4, or -1. Without a length, the column counts as
+        // unlimited.
         let length = usize::try_from(column.modifier - 4).ok().filter(|_| has_length).unwrap_or(usize::MAX);
         if let Some(mask) = &mask {
             schema = mask.describe(schema, length);
         }
+
+        // Converters replace a null by its field's default. So a nullable column has one only under Debezium's class
+        // names.
         let default =
             column.default.as_ref().filter(|_| !column.is_optional || has_optional_defaults(&settings.config));
         let default = default.and_then(|text| codec.default_value(&column.sql, text, &schema));
@@ -363,6 +392,7 @@ impl Conversion {
             parts.optional |= column.is_optional;
             parts.default = default.clone();
         });
+
         let absent = if column.is_optional { Value::Null } else { default.unwrap_or_else(|| codec.zero(&schema)) };
         let placeholder = codec.placeholder(&schema, &settings.modes);
         let field = Field::new(field_name(&settings.config, &column.name), schema);

@@ -25,6 +25,7 @@ pub(super) struct PostgresTask {
     catalog: Catalog,
     host: Arc<dyn TaskHost>,
     batches: mpsc::Receiver<Result<SourceBatch>>,
+    /// Passes the position of the last stored offset to the stream, which confirms it to the slot.
     stored: watch::Sender<Lsn>,
     drops_slot: bool,
     /// Dropping them closes the snapshot and replication connections.
@@ -32,14 +33,17 @@ pub(super) struct PostgresTask {
 }
 
 impl PostgresTask {
+    /// Decides how to start, and spawns the capture, which reads the database, and its background jobs.
     pub(super) async fn start(context: TaskContext) -> Result<PostgresTask> {
         let mut settings = Settings::load(&context.connector).await?;
         let catalog = Catalog::connect(&settings.endpoint).await?;
+        // The text of a money value has as many digits after the point as the server's locale gives it.
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let settings = Arc::new(settings);
 
         let host = context.host;
         let mut details = SourceOffset::new();
+        // A trial only shows sample records, so it uses no slot and no offset.
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {
@@ -60,7 +64,9 @@ impl PostgresTask {
         }
 
         if has_slot {
+            // The watcher checks the catalog for DDL, and keeps the publication complete.
             let mut watcher = Watcher::new(settings.clone(), catalog.clone());
+            // The queue has the tables that wait for an incremental snapshot.
             if let Some(previous) = capture.previous.clone() {
                 *capture.queue_mut() = Queue::resume(&previous, &settings.config)?;
             }
@@ -72,6 +78,7 @@ impl PostgresTask {
                     watcher.check_published(&catalog.tables().await?).await?;
                 }
             }
+            // There is a position only if signals from Kafka are enabled.
             if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {
                 let (sender, signals) = mpsc::channel(1);
                 capture.queue_mut().topic = Some(position.clone());
@@ -88,7 +95,8 @@ impl PostgresTask {
     }
 }
 
-/// It adds the server's incarnation to `details`.
+/// Decides from the stored offset and the slot how the task starts. It adds the server's incarnation, which is its
+/// system id, timeline and start time, to the `details` that each offset stores.
 async fn plan(
     settings: &Settings,
     catalog: &Catalog,
@@ -98,9 +106,11 @@ async fn plan(
     let partition = offset::partition(settings.prefix());
     if !settings.streams() {
         let stored = host.offset(&partition).await?.as_ref().map(Offset::read).transpose()?;
+        // An offset without a snapshot's progress means that the snapshot is complete.
         let progress = stored.map_or_else(|| Some(Progress::default()), |offset| offset.snapshot);
         return Ok(progress.map_or(Start::Finished, Start::SnapshotOnly));
     }
+
     let server = Incarnation::current(settings, catalog).await?;
     details.insert(incarnation::OFFSET_KEY.to_owned(), json!(server).to_string().into());
     // The offset is read last: until the previous task releases the slot, it can store offsets and confirm them.
@@ -111,6 +121,7 @@ async fn plan(
         None => None,
     };
     let queue = stored.as_ref().map(Queue::read).transpose()?;
+    // A new loss id means that the Kafka cluster was restored or has failed over since the offset was stored.
     let follows_loss = queue.zip(host.loss_id()).is_some_and(|(queue, loss_id)| queue.is_older_than(&loss_id));
     let stored = stored.as_ref().map(Offset::read).transpose()?;
     slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, follows_loss, settings)
@@ -124,6 +135,7 @@ async fn monitor(
     host: Arc<dyn TaskHost>,
     failures: mpsc::WeakSender<Result<SourceBatch>>,
 ) {
+    // Each `failed` reports that the task is stalled, until the next `succeeded`.
     let mut keeping_slot = settings.config.warnings().retrying("keep its position in the WAL");
     loop {
         let query = async { (slot::find(&catalog, settings.slot()).await, slot::wal_end(&catalog).await) };
@@ -143,6 +155,7 @@ async fn monitor(
                 return;
             }
         };
+        // The capture shares this connection, and reports its failure.
         let (Ok(slot), Ok(end)) = outcome else { break };
 
         // A paused task does not read the stream, so it would fail only when it is resumed.
@@ -168,6 +181,7 @@ async fn monitor(
 
 #[async_trait]
 impl SourceTask for PostgresTask {
+    /// Waits for the next batch. It returns an empty one if the worker interrupts the wait.
     async fn poll(&mut self) -> Result<SourceBatch> {
         let batch = tokio::select! {
             biased;
@@ -179,7 +193,9 @@ impl SourceTask for PostgresTask {
         batch
     }
 
+    /// `ticket` is the WAL position of a batch whose offset is stored.
     async fn stored(&mut self, ticket: u64) -> Result<()> {
+        // The position only rises, and the stream is woken only if it has.
         self.stored.send_if_modified(|stored| std::mem::replace(stored, Lsn(ticket.max(stored.0))) < Lsn(ticket));
         Ok(())
     }

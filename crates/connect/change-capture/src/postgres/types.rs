@@ -38,6 +38,7 @@ pub(super) struct Modes {
     money_digits: i32,
     /// The digits after the point in the server's `lc_monetary`.
     pub server_money_digits: i32,
+    /// What stands for a large value, stored by TOAST, that an update did not change and that the WAL lacks.
     placeholder: Bytes,
 }
 
@@ -56,6 +57,7 @@ impl Modes {
             is_hstore_map: config.text("hstore.handling.mode") == "map",
             includes_unknown: config.flag("include.unknown.datatypes"),
             money_digits: config.count("money.fraction.digits") as i32,
+            // The task replaces `server_money_digits` by the server's own value.
             server_money_digits: 2,
             placeholder: placeholder.into(),
         })
@@ -104,6 +106,8 @@ pub(super) fn map(sql: &SqlType, modifier: i32, modes: &Modes) -> Option<(Codec,
     }
 }
 
+/// The codec and schema of a base or range type, or `None` if it has no mapping. `semantic` gives a schema one of
+/// Debezium's names.
 fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let text = |name| (Codec::Text, semantic(Type::String, name));
     let vector = |codec, kind, name| (Codec::Vector(Box::new(codec)), semantic(Type::Array(Schema::of(kind)), name));
@@ -111,6 +115,7 @@ fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)
         "bool" => (Codec::Boolean, Schema::of(Type::Boolean)),
         "bit" | "varbit" if modifier == 1 => (Codec::Boolean, Schema::of(Type::Boolean)),
         "bit" | "varbit" => {
+            // A negative modifier means that the column has no declared length.
             let length = if modifier < 0 { i32::MAX } else { modifier };
             (
                 Codec::Bits { is_varying: name == "varbit" || modifier < 0 },
@@ -154,6 +159,7 @@ impl Codec {
         Some(match self {
             // An empty `varbit(1)`.
             Codec::Boolean if text.is_empty() => return None,
+            // A `bool` is `t` or `f`, and a single bit is `1` or `0`.
             Codec::Boolean => Value::Boolean(text.starts_with(['t', '1'])),
             Codec::Int16 => Value::Int16(text.parse().ok()?),
             Codec::Int32 => Value::Int32(text.parse().ok()?),
@@ -194,9 +200,11 @@ impl Codec {
                 let mut points = text.trim_matches(['(', ')']).split("),(");
                 (points.next() == points.last()).then_some("its last point, which repeats the first; use a path")
             }
+            // The text starts with the bounds only if the lower one is not 1.
             Codec::Array(_) if text.starts_with('[') => Some("its lower bound; use arrays that start at 1"),
             Codec::Array(element) if element.may_lose() => {
                 let mut loss = None;
+                // The first loss among the elements counts. If the array cannot be parsed, `decode` reports that.
                 collections::elements(text, ',', |item| {
                     loss = loss.or_else(|| element.loss(&item?));
                     Some(())
@@ -214,9 +222,12 @@ impl Codec {
         let signed = bytes.iter().map(|byte| *byte as i8);
         Some(match (self, &schema.kind) {
             (Codec::Hstore, _) => collections::hstore_value(vec![(text.clone(), Some(text))], schema),
+            // The bytes of a decimal would be read as a number.
             (Codec::Numeric(_), Type::Bytes) => return None,
             (_, Type::String) => text.into(),
             (_, Type::Bytes) => bytes.clone().into(),
+            // As in Debezium, an array of plain integers has the placeholder's bytes as Java's signed numbers, and an
+            // array of UUIDs has their name-based UUID of version 3.
             (Codec::Array(element), Type::Array(items)) => Value::Array(match items.kind {
                 Type::Int32 if items.name.is_none() => signed.map(|byte| Value::Int32(byte.into())).collect(),
                 Type::Int64 if items.name.is_none() => signed.map(|byte| Value::Int64(byte.into())).collect(),
@@ -231,6 +242,7 @@ impl Codec {
 }
 
 /// Little-endian, without trailing zero bytes.
+/// Converts a string of `0` and `1`.
 fn bits(text: &str) -> Value {
     let byte = |digits: &[u8]| digits.iter().fold(0, |byte, digit| byte << 1 | digit & 1);
     Value::Bytes(text.trim_start_matches('0').as_bytes().rchunks(8).map(byte).collect())

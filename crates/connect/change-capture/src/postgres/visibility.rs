@@ -29,11 +29,13 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub(super) struct Visibility {
     pub is_standby: bool,
+    /// No transaction from this id on counts as ended.
     end: u32,
     running: Vec<u32>,
 }
 
 impl Visibility {
+    /// Parses `IS_STANDBY:XMIN:XMAX:RUNNING,...`.
     pub(super) fn parse(text: &str) -> Result<Visibility> {
         let ids = text.split_terminator([':', ',']).skip(1).map(|id| id.parse::<u64>().ok().map(|id| id as u32));
         let ids: Vec<u32> = ids.collect::<Option<_>>().unwrap_or_default();
@@ -42,11 +44,13 @@ impl Visibility {
         };
         // A standby does not list the running transactions.
         let is_standby = text.starts_with('t');
+        // So there, only those before the oldest running one have certainly ended.
         Ok(Visibility { is_standby, end: if is_standby { *oldest } else { *end }, running: running.to_vec() })
     }
 
     /// Whether the transaction had certainly ended.
     pub(super) fn sees(&self, xid: u32) -> bool {
+        // Transaction ids wrap around, so the sign of the difference gives their order.
         (xid.wrapping_sub(self.end) as i32) < 0 && !self.running.contains(&xid)
     }
 }
@@ -68,12 +72,15 @@ pub(super) async fn wait_for_ddl(catalog: &Catalog, settings: &Settings, table: 
     let mut retrying = settings.config.warnings().retrying("read the definition of a table");
     loop {
         let now = Visibility::parse(&catalog.value::<String>(&format!("SELECT {CURRENT}")).await?)?;
+        // A standby streams only what it has applied. Without the lock, the transaction has no DDL on this table to
+        // wait for.
         if now.is_standby || now.sees(xid) || !catalog.value::<bool>(&is_locked).await? {
             return Ok(true);
         }
         if catalog.value(&is_synchronous).await? {
             return Ok(false);
         }
+        // This reports the task as stalled while it waits.
         retrying
             .failed(format_args!("the commit of transaction {xid} is not visible yet; check the synchronous standbys"));
         tokio::time::sleep(DDL_POLL_INTERVAL).await;
@@ -96,6 +103,7 @@ impl Streamed {
         self.xids.push(xid);
     }
 
+    /// Whether the list has grown too long, or its ids too old to be compared safely.
     pub(super) fn needs_pruning(&self) -> bool {
         self.xids.len() >= MAX_STREAMED || self.pruned.elapsed() >= PRUNE_INTERVAL
     }

@@ -55,6 +55,7 @@ impl Wire {
         Wire { reader: Reader { socket: reader, buffer: BytesMut::new() }, writer: Writer(writer) }
     }
 
+    /// Sends the start-up message, authenticates, and waits for ReadyForQuery (`Z`).
     async fn start(socket: Box<dyn Socket>, endpoint: &Endpoint, purpose: Purpose) -> Result<Wire> {
         let mut wire = Wire::over(socket);
         let mut parameters = vec![
@@ -64,6 +65,7 @@ impl Wire {
             ("client_encoding", "UTF8"),
         ];
         if purpose == Purpose::Replication {
+            // The value `database` selects logical replication, and such a connection also takes SQL.
             parameters.push(("replication", "database"));
         }
         wire.writer.send(|out| frontend::startup_message(parameters, out)).await?;
@@ -75,10 +77,12 @@ impl Wire {
     async fn authenticate(&mut self, endpoint: &Endpoint) -> Result<()> {
         let (method, mut data) = self.challenge().await?;
         let password = match &endpoint.password {
+            // AuthenticationOk: the server needs no password.
             _ if method == 0 => return Ok(()),
             Some(password) => password.as_bytes(),
             None => return Err(Error::failed("the server requires a password; set `database.password`")),
         };
+        // The methods are a cleartext password (3), MD5 with a salt (5), and SASL (10).
         match method {
             3 => self.writer.send(|out| frontend::password_message(password, out)).await?,
             5 => {
@@ -94,9 +98,11 @@ impl Wire {
             }
             _ => return Err(Error::failed("the authentication method is not supported; use scram-sha-256 or cert")),
         }
+        // The last message is AuthenticationOk. A rejection arrives as an error.
         self.challenge().await.map(drop)
     }
 
+    /// The code and the data of the next authentication message (`R`).
     async fn challenge(&mut self) -> Result<(u32, Bytes)> {
         let mut body = self.reader.skip_to(b'R').await?;
         Ok((body.try_get_u32().wire()?, body))
@@ -108,6 +114,7 @@ impl Wire {
         let mut row = Vec::new();
         loop {
             match self.reader.next().await? {
+                // A DataRow (`D`) replaces the previous one, and ReadyForQuery (`Z`) ends the response.
                 (b'D', body) => row = columns(body)?,
                 (b'Z', _) => return Ok(row),
                 _ => {}
@@ -144,6 +151,7 @@ impl Reader {
     /// The next message, if the buffer holds all of it.
     pub(super) fn buffered(&mut self) -> Result<Option<Message>> {
         let Some(&[tag, a, b, c, d]) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        // The length on the wire includes itself, but not the type byte.
         let length = u32::from_be_bytes([a, b, c, d]) as usize + 1;
         if !(HEADER_BYTES..=MAX_MESSAGE_BYTES).contains(&length) {
             return Err(Error::failed(format!("the server sent a message of {length} bytes; is it PostgreSQL?")));
@@ -159,9 +167,11 @@ impl Reader {
     /// Waits for bytes and reads all that fit. Returns whether the socket may have more. It is safe to cancel.
     pub(super) async fn fill(&mut self) -> Result<bool> {
         if self.buffer.capacity() - self.buffer.len() < MIN_READ_BYTES {
+            // The buffer at least doubles, so that a large message is not copied often.
             self.buffer.reserve(READ_BYTES.max(self.buffer.len()));
         }
         let read = self.socket.read_buf(&mut self.buffer).await;
+        // TLS reports a close without notice as an unexpected EOF.
         if read.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof) || read.wire()? == 0 {
             return Err(Error::failed("PostgreSQL closed the connection"));
         }
@@ -183,6 +193,7 @@ impl Reader {
         }
     }
 
+    /// Discards messages up to one of the type `wanted`, and returns its body.
     async fn skip_to(&mut self, wanted: u8) -> Result<Bytes> {
         loop {
             let (tag, body) = self.next().await?;
@@ -193,6 +204,7 @@ impl Reader {
     }
 }
 
+/// The columns of a DataRow. A null, whose length is -1, is the empty string.
 fn columns(mut row: Bytes) -> Result<Vec<String>> {
     let column = |row: &mut Bytes| {
         let length = row.try_get_i32().wire()?.max(0) as usize;
@@ -206,6 +218,7 @@ pub(super) fn take(body: &mut Bytes, length: usize) -> Result<Bytes> {
     if length > body.len() { Err("a message is truncated").wire() } else { Ok(body.split_to(length)) }
 }
 
+/// The message, SQLSTATE, detail and hint of an ErrorResponse. Callers find the SQLSTATE in this text.
 fn server_error(body: &[u8]) -> Error {
     let field = |kind: u8| {
         let found = body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[kind]));

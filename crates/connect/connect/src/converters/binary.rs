@@ -13,6 +13,7 @@ struct Binary {
 }
 
 impl Binary {
+    /// Returns `None` if the bytes have the wrong size for the type, or are not a boolean.
     fn read(&self, bytes: &Bytes) -> Option<Value> {
         Some(match (&self.schema.kind, &bytes[..]) {
             (Type::Bytes, _) => Value::Bytes(bytes.clone()),
@@ -28,6 +29,8 @@ impl Binary {
 }
 
 impl Converter for Binary {
+    /// Bytes are returned without a copy, and other values are appended to `out`. `Step::Done` says that the converter
+    /// needs no request to a registry.
     fn encode<'a>(
         &mut self,
         _topic: &str,

@@ -20,12 +20,14 @@ const MAX_DEPTH: usize = 32;
 const MAX_DIGITS: usize = 400;
 
 pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
+    // The wrapper warns of changed values. `None` says that this converter has no setting that keeps nulls.
     Ok(super::losses::reporting(config, None, SimpleHeaderConverter))
 }
 
 struct SimpleHeaderConverter;
 
 impl Converter for SimpleHeaderConverter {
+    /// A string is returned without a copy, and the text of any other value is appended to `out`.
     fn encode<'a>(
         &mut self,
         _topic: &str,
@@ -40,12 +42,14 @@ impl Converter for SimpleHeaderConverter {
         }))
     }
 
+    /// Guesses the type of UTF-8 text. Other bytes stay bytes.
     fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
         let read = |bytes: &Bytes| match Text::try_from(bytes.clone()) {
             Ok(text) => {
                 let data = guess(text.clone());
                 let is_number = matches!(data.value, Value::Float32(_) | Value::Float64(_) | Value::Decimal(_))
                     || data.value.as_i64().is_some();
+                // A number that would be written differently, such as 007, is noted for a warning.
                 Loss::Reformatted.note_if(is_number && *data.value.to_string() != *text);
                 data
             }
@@ -71,6 +75,7 @@ impl Display for AsText<'_> {
             Value::Struct(row) => {
                 let fields = row.schema.fields().iter().zip(&row.values).map(|(field, value)| {
                     let default = field.schema.default.as_ref().filter(|_| value.is_null());
+                    // The replaced null is noted for a warning.
                     Loss::NullToDefault.note_if(default.is_some());
                     entry(&field.name.clone().into(), default.unwrap_or(value))
                 });
@@ -95,6 +100,7 @@ impl Display for AsItem<'_> {
 }
 
 /// Kafka chooses the format by the number, not by the type.
+/// A value within the first day of 1970 is a time, a whole day is a date, and any other is a timestamp.
 fn write_time(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
     let format = match ms {
         0..DAY_MS => "%H:%M:%S%.3fZ",
@@ -103,6 +109,7 @@ fn write_time(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
     };
     match Timestamp::from_millisecond(ms) {
         Ok(time) => time.strftime(format).fmt(out),
+        // A time beyond the calendar's range is printed as its number.
         Err(_) => ms.fmt(out),
     }
 }
@@ -120,11 +127,13 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
+    /// Skips whitespace, consumes `token` if it comes next, and returns whether it did.
     fn take(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_start();
         self.rest.strip_prefix(token).map(|rest| self.rest = rest).is_some()
     }
 
+    /// Parses one value at a nesting of `depth`, or returns `None` if the text is none.
     fn value(&mut self, depth: usize) -> Option<Value> {
         if depth > MAX_DEPTH {
             return None;
@@ -139,6 +148,7 @@ impl Parser<'_> {
             };
             return self.list("}", entry).map(Value::Map);
         }
+        // Quotes delimit a string only within an array or a map. At the top, they are part of the text.
         if depth > 0 && self.take("\"") {
             return self.quoted();
         }
@@ -149,6 +159,7 @@ impl Parser<'_> {
             .or_else(|| self.number())
     }
 
+    /// Parses items that commas separate, up to and including `close`.
     fn list<T>(&mut self, close: &str, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let mut items = Vec::new();
         while !self.take(close) {
@@ -160,6 +171,7 @@ impl Parser<'_> {
         Some(items)
     }
 
+    /// Parses the rest of a quoted string. If all of it spells a date or a time, that is the value.
     fn quoted(&mut self) -> Option<Value> {
         let mut text = String::new();
         let mut letters = self.rest.chars();
@@ -175,7 +187,9 @@ impl Parser<'_> {
         Some(content.time().filter(|_| content.rest.is_empty()).unwrap_or_else(|| text.into()))
     }
 
+    /// Parses a timestamp, a date or a time in the formats that `write_time` prints.
     fn time(&mut self) -> Option<Value> {
+        // A `0` in `shape` stands for any digit. `before` and `after` complete the text to a timestamp.
         let mut read = |shape: &str, before: &str, after: &str| {
             let (text, rest) = self.rest.split_at_checked(shape.len())?;
             let fits = |(byte, expected): (u8, u8)| byte == expected || (expected == b'0' && byte.is_ascii_digit());
@@ -201,12 +215,16 @@ impl Parser<'_> {
         if let Ok(integer) = text.parse() {
             return Some(smallest_integer(integer));
         }
+
         let decimal =
             text.parse().ok().filter(|decimal: &Decimal| decimal.scale().unsigned_abs() as usize <= MAX_DIGITS)?;
+        // A whole number with a point or an exponent, such as 1.0 or 1e3, is an integer too.
         if let Some(integer) = decimal.with_scale(0).ok().and_then(|whole| whole.to_string().parse().ok()) {
             return Some(smallest_integer(integer));
         }
+
         let (single, double): (f32, f64) = (text.parse().ok()?, text.parse().ok()?);
+        // A float is used only if Java's text for it has the same digits. Otherwise the number stays a decimal.
         let is_double = keeps_digits_with(text.trim_start_matches('+'), double, connect_api::java_float);
         Some(match decimal.scale() != 0 && is_double {
             true if single.to_string() == double.to_string() => Value::Float32(single),
@@ -247,14 +265,17 @@ fn infer_schema(value: &mut Value) -> Option<Schema> {
     }))
 }
 
+/// The schema that all items other than nulls share, or `None` if there is none. It is optional if an item is null.
 fn common_schema(mut items: Vec<&mut Value>) -> Option<Schema> {
     const NUMBERS: [&str; 6] = ["int8", "int16", "int32", "int64", "float32", "float64"];
     let has_null = items.iter().any(|item| item.is_null());
     items.retain(|item| !item.is_null());
     let rank = |item: &&mut Value| NUMBERS.iter().position(|name| *name == item.type_name());
+    // If all items are numbers, they are converted to the type with the highest rank in `NUMBERS`.
     if let Some(widest) = items.iter().try_fold(0, |widest, item| Some(rank(item)?.max(widest))) {
         for item in &mut items {
             let integer = item.as_i64().unwrap_or_default();
+            // Floats are parsed from the item's text, so that a wider type keeps the same digits.
             let text = item.to_string();
             **item = match widest {
                 0 => Value::Int8(integer as i8),

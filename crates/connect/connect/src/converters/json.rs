@@ -28,6 +28,7 @@ pub(super) fn keys() -> Vec<Key> {
     ]
 }
 
+/// Builds the converter. `schema.content` counts only with `schemas.enable`.
 pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
     let fixed_schema = match config.get("schema.content").filter(|_| config.flag("schemas.enable")) {
         Some(text) => {
@@ -46,6 +47,7 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         parsed: ParsedSchemas::new(config.count("schemas.cache.size")),
         last: None,
     };
+    // The wrapper warns of changed values, and names the setting that keeps nulls.
     Ok(super::losses::reporting(config, Some(("replace.null.with.default", false)), converter))
 }
 
@@ -61,6 +63,7 @@ struct JsonConverter {
 }
 
 impl JsonConverter {
+    /// Appends the envelope. The text of each schema is cached.
     fn write_envelope(&mut self, data: &Data, out: &mut Vec<u8>) -> Result<()> {
         let options = self.options;
         let write = |schema: &Schema| {
@@ -90,7 +93,9 @@ impl JsonConverter {
         self.read_payload(schema.as_ref(), &bytes.slice_ref(payload.strip_suffix(b"}")?)).ok()
     }
 
+    /// Parses a whole envelope, and remembers its schema for `read_like_last`.
     fn read_envelope(&mut self, bytes: &Bytes) -> Result<Data> {
+        // JSON that is no object has no members, and so fails the check below.
         let members = json::members(bytes).map_err(|error| with_hint(error, bytes))?.unwrap_or_default();
         let member = |name: &str| members.iter().find(|(key, _)| **key == *name).map(|(_, text)| text);
         let (Some(schema), Some(payload), 2) = (member("schema"), member("payload"), members.len()) else {
@@ -108,6 +113,7 @@ impl JsonConverter {
 /// Names the usual cause of bytes that are not JSON.
 fn with_hint(error: Error, bytes: &[u8]) -> Error {
     match bytes {
+        // The registry's format starts with a zero byte and a schema id of four bytes.
         [0, _, _, _, _, ..] => Error::data(format!(
             "{error}; the first byte is 0, as in the schema registry's format, which needs the Avro, Protobuf or JSON \
              Schema converter"
@@ -124,6 +130,7 @@ impl Converter for JsonConverter {
         out: &mut Vec<u8>,
         _headers: &mut Vec<RawHeader>,
     ) -> Result<Step<Encoded<'a>>> {
+        // Only a null without a schema is a tombstone. One with a schema is written as JSON.
         if data.schema.is_none() && data.value.is_null() {
             return Ok(Step::Done(Encoded::Null));
         }
@@ -137,6 +144,7 @@ impl Converter for JsonConverter {
     fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
         let data = match bytes {
             None => Data::NULL,
+            // Plain JSON that is empty or has only whitespace counts as null.
             Some(bytes) if !self.has_schemas && bytes.trim_ascii_start().is_empty() => Data::NULL,
             Some(bytes) if !self.has_schemas || self.fixed_schema.is_some() => {
                 self.read_payload(self.fixed_schema.as_ref(), bytes).map_err(|error| with_hint(error, bytes))?

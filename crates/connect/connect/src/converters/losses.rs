@@ -27,17 +27,19 @@ struct Reporting<C> {
     inner: C,
     null_setting: Option<Setting>,
     warnings: Warnings,
+    /// The kinds of changes that have had their warning.
     reported: Losses,
     /// The topics in which a default has replaced a null of a captured row.
     differing: HashSet<String>,
 }
 
 impl<C> Reporting<C> {
-    /// Also returns whether a default has replaced a null.
+    /// Runs a conversion, and warns of each new kind of change. Also returns whether a default has replaced a null.
     fn convert<T>(&mut self, topic: &str, convert: impl FnOnce(&mut C) -> Result<T>) -> Result<(T, bool)> {
         let (result, losses) = Losses::of(|| convert(&mut self.inner));
         let converted = result?;
         let has_replaced_null = !losses.is_empty() && losses.clone().any(|loss| matches!(loss, Loss::NullToDefault));
+        // `merge` returns the kinds that were not reported before.
         for loss in self.reported.merge(losses) {
             self.report(topic, loss);
         }
@@ -45,6 +47,7 @@ impl<C> Reporting<C> {
     }
 
     /// Stores a difference if the null was in a captured row. The nulls in the old row of a delete are not real values.
+    /// A captured row comes from change capture. A difference is a stored warning that a copy differs from its source.
     #[cold]
     fn check_captured_row(&mut self, topic: &str, data: &Data, headers: &[RawHeader]) {
         let Some((key, value)) = self.null_setting else { return };
@@ -52,6 +55,8 @@ impl<C> Reporting<C> {
             return;
         }
 
+        // A change event is Debezium's envelope, or a row that a transform has extracted, which keeps Debezium's
+        // headers.
         let is_envelope = data
             .schema
             .as_ref()
@@ -71,9 +76,11 @@ impl<C> Reporting<C> {
              converters of this connector and of its sinks, and take a snapshot of the table",
             field.name
         );
+        // `None` names no table, because a snapshot alone does not repair the copy.
         self.warnings.copy_differs(&format!("{topic} (null)"), None, message);
     }
 
+    /// Warns of one kind of change, under the key of the setting that avoids it if there is one.
     fn report(&self, topic: &str, loss: Loss) {
         let setting = match loss {
             Loss::NullToDefault => self.null_setting,
@@ -113,6 +120,7 @@ impl<C: Converter> Converter for Reporting<C> {
         self.convert(topic, |inner| inner.decode(topic, bytes, headers)).map(|(step, _)| step)
     }
 
+    /// Fetches what the converter has requested with `Step::Fetch`, such as a schema from a registry.
     async fn fetch(&mut self) -> Result<()> {
         self.inner.fetch().await
     }

@@ -18,7 +18,8 @@ pub(crate) fn register(plugins: &mut Plugins) {
     plugins.add_converter(describe("json.JsonConverter", "json", json::keys()), json::new);
     plugins.add_converter(describe("storage.StringConverter", "string", string::keys()), string::new);
     plugins.add_header_converter(describe("storage.SimpleHeaderConverter", "simple", Vec::new()), header::new);
-    registry::register(plugins, false);
+    let is_trial = false;
+    registry::register(plugins, is_trial);
     for (class, alias, kind) in [
         ("converters.ByteArrayConverter", "bytes", Type::Bytes),
         ("converters.BooleanConverter", "boolean", Type::Boolean),

@@ -11,6 +11,7 @@ use crate::debezium::values::sort_as_java_hash_map;
 type Entries = Vec<(String, Option<String>)>;
 
 /// An array of one dimension.
+/// Returns `None` if it has more, or if `schema` cannot hold an element.
 pub(super) fn array(text: &Text, element: &Codec, schema: &Schema) -> Option<Value> {
     let Type::Array(schema) = &schema.kind else { return None };
     // PostGIS separates elements by colons.
@@ -18,6 +19,7 @@ pub(super) fn array(text: &Text, element: &Codec, schema: &Schema) -> Option<Val
     let mut values = Vec::new();
     elements(text, delimiter, |item| {
         values.push(match item {
+            // An element without quotes shares the buffer of `text`.
             Some(Cow::Borrowed(item)) => element.decode(&text.slice_ref(item), schema)?,
             Some(Cow::Owned(item)) => element.decode(&item.into(), schema)?,
             None => schema.optional.then_some(Value::Null)?,
@@ -63,6 +65,7 @@ fn quoted(rest: &mut &str) -> Option<String> {
     Some(text)
 }
 
+/// Parses `"key"=>"value", "other"=>NULL`.
 pub(super) fn hstore(mut rest: &str) -> Option<Entries> {
     let mut entries = Vec::new();
     while !rest.is_empty() {
@@ -78,6 +81,7 @@ pub(super) fn hstore(mut rest: &str) -> Option<Entries> {
 
 /// A JSON string or a map, as `schema` says.
 pub(super) fn hstore_value(mut entries: Entries, schema: &Schema) -> Value {
+    // Debezium has the entries in this order.
     sort_as_java_hash_map(&mut entries);
     if schema.kind != Type::String {
         return Value::Map(entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect());

@@ -13,6 +13,7 @@ impl Codec {
     pub(in crate::postgres) fn default_value(&self, sql: &SqlType, expression: &str, schema: &Schema) -> Option<Value> {
         let name = match sql {
             SqlType::Named(name) if WITH_DEFAULTS.split(' ').any(|known| known == name) => name,
+            // An enum has a default only if that is a literal. Its name matches none of the cases below.
             SqlType::Enum(_) if expression.starts_with('\'') => "",
             _ => return None,
         };
@@ -23,12 +24,14 @@ impl Codec {
             "uuid" => "00000000-0000-0000-0000-000000000000".to_owned(),
             _ => self.zero_text().to_owned(),
         };
+        // A value that becomes a struct, such as a decimal of variable scale, gives no default.
         self.decode(&text.into(), schema).filter(|value| !matches!(value, Value::Struct(_)))
     }
 
     /// The value of a required column without a default in an old row that has only the replica identity.
     pub(in crate::postgres) fn zero(&self, schema: &Schema) -> Value {
         let codec = match self {
+            // With 0, the text has no digits after the point, whatever the column's precision.
             Codec::Temporal(Temporal::ZonedTimestamp(_)) => &Codec::Temporal(Temporal::ZonedTimestamp(0)),
             Codec::Vector(_) if matches!(schema.kind, Type::Array(_)) => return Value::Array(Vec::new()),
             other => other,
@@ -36,6 +39,7 @@ impl Codec {
         codec.decode(&Text::from_static(self.zero_text()), schema).unwrap_or_default()
     }
 
+    /// PostgreSQL's text for the type's zero or empty value.
     fn zero_text(&self) -> &'static str {
         match self {
             Codec::Text | Codec::Unknown(_) | Codec::Hstore => "",
@@ -51,6 +55,7 @@ impl Codec {
     }
 }
 
+/// Whether an expression starts with a function call, or is one of the clock functions that have no parentheses.
 fn is_call(expression: &str) -> bool {
     let clocks = ["current_timestamp", "current_time", "current_date", "localtime", "localtimestamp"];
     let start = expression.strip_prefix('(').unwrap_or(expression);
@@ -59,6 +64,7 @@ fn is_call(expression: &str) -> bool {
         || clocks.iter().any(|clock| clock.eq_ignore_ascii_case(expression))
 }
 
+/// The content of the first quoted string, as in `'it''s'::text`.
 fn first_literal(expression: &str) -> Option<String> {
     let mut text = String::new();
     let mut rest = expression.split_once('\'')?.1;

@@ -25,6 +25,7 @@ pub(in crate::postgres) enum Shape {
     Postgis,
 }
 
+/// The codec and schema of a geometric type, or `None` for any other.
 pub(super) fn map(name: &str) -> Option<(Codec, Schema)> {
     let number = |name| Field::new(name, Schema::of(Type::Float64));
     let (shape, schema) = match name {
@@ -58,13 +59,16 @@ impl Shape {
 
     pub(super) fn decode(self, text: &str, schema: &Schema) -> Option<Value> {
         let mut values = if self.is_postgis() { postgis(text)? } else { self.builtin(text, schema)? };
+        // The trailing fields that a value lacks, such as `extensions` for PostGIS, are null.
         values.resize(schema.fields().len(), Value::Null);
         Some(Struct::new(schema.clone(), values).into())
     }
 
+    /// The fields of one of PostgreSQL's own types, whose text has only numbers between punctuation.
     fn builtin(self, text: &str, schema: &Schema) -> Option<Vec<Value>> {
         let items = text.split(|letter| "()[]{}<>,".contains(letter)).filter(|item| !item.is_empty());
         let numbers: Vec<f64> = items.map(|item| item.parse().ok()).collect::<Option<_>>()?;
+        // The fields are the WKB, a null SRID, and the extensions that name the original type.
         let geometry = |kind, numbers: &[f64], extensions: &[(&str, &str)]| {
             let extensions = extensions.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
             vec![wkb(kind, numbers), Value::Null, Value::Map(extensions)]
@@ -75,15 +79,18 @@ impl Shape {
             (Shape::Circle, &[x, y, radius]) => {
                 vec![Struct::new(schema.fields().first()?.schema.clone(), point(x, y)).into(), radius.into()]
             }
+            // A box has two opposite corners, and becomes the closed ring of all four.
             (Shape::Box, &[x1, y1, x2, y2]) => {
                 geometry(WKB_POLYGON, &[x1, y1, x1, y2, x2, y2, x2, y1, x1, y1], &[("type", "box")])
             }
             (Shape::Segment, _) => geometry(WKB_LINE_STRING, &numbers, &[("type", "lseg")]),
             (Shape::Path, _) => {
+                // An open path has square brackets.
                 let closed = if text.starts_with('[') { "false" } else { "true" };
                 geometry(WKB_LINE_STRING, &numbers, &[("type", "path"), ("closed", closed)])
             }
             (Shape::Polygon, &[x, y, ..]) => {
+                // A ring in WKB must end with its first point.
                 let closing: &[f64] = if numbers.ends_with(&[x, y]) { &[] } else { &[x, y] };
                 geometry(WKB_POLYGON, &[&numbers, closing].concat(), &[("type", "polygon")])
             }
@@ -92,14 +99,18 @@ impl Shape {
     }
 }
 
+/// The fields of a point. The null is its SRID.
 fn point(x: f64, y: f64) -> Vec<Value> {
     vec![x.into(), y.into(), wkb(WKB_POINT, &[x, y]), Value::Null]
 }
 
+/// Encodes a geometry from its coordinates, which alternate between x and y.
 fn wkb(kind: u32, coordinates: &[f64]) -> Value {
+    // The first byte marks little-endian order.
     let mut bytes = vec![1];
     bytes.put_u32_le(kind);
     if kind == WKB_POLYGON {
+        // The number of rings.
         bytes.put_u32_le(1);
     }
     if kind != WKB_POINT {
@@ -112,6 +123,7 @@ fn wkb(kind: u32, coordinates: &[f64]) -> Value {
 /// The bytes and the SRID of extended WKB in hex.
 fn postgis(text: &str) -> Option<Vec<Value>> {
     let bytes = unhex(text)?;
+    // The first byte is 1 for little-endian order. The type follows at 1, and the SRID at 5.
     let word = |at: usize| {
         let word = *bytes.get(at..)?.first_chunk()?;
         Some(if bytes[0] == 1 { u32::from_le_bytes(word) } else { u32::from_be_bytes(word) })

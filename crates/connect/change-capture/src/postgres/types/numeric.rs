@@ -15,13 +15,17 @@ pub(in crate::postgres) struct Numeric {
 
 #[derive(Clone, Copy, Debug)]
 enum Form {
+    /// A decimal with this scale.
     Fixed(i32),
+    /// A struct with each value's own scale, for a column that declares none.
     Variable,
     Double,
     /// With the column's scale, or 0 if it has none.
     Text(i32),
 }
 
+/// The codec and schema of `numeric` or `money`, or `None` for any other type. `modifier` is 4 plus the precision in
+/// the upper 16 bits and the scale in the lower ones. It is below 4 if the column declares neither.
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let money_digits = match name {
         "numeric" => None,
@@ -60,11 +64,13 @@ impl Numeric {
         matches!(self.form, Form::Variable) && text.ends_with('0') && text.contains('.')
     }
 
+    /// What the conversion drops of this value, and the remedy. It is `None` if the value stays exact.
     pub(super) fn loss(&self, text: &str) -> Option<&'static str> {
         let is_exact = match (self.form, self.money_digits) {
             (Form::Double, None) => digits::fits::<f64>(text),
             (Form::Double, Some(scale)) => digits::fits::<f64>(&self.plain_money(text, scale)?),
             (Form::Fixed(wanted), Some(scale)) => {
+                // Nothing is dropped if the configured scale is larger than the server's.
                 let dropped = usize::try_from(scale - wanted).ok()?;
                 let is_rounded = text.bytes().rev().filter(u8::is_ascii_digit).take(dropped).any(|digit| digit != b'0');
                 return is_rounded.then_some("digits; raise `money.fraction.digits`");
@@ -74,6 +80,7 @@ impl Numeric {
         (!is_exact).then_some("digits; set `decimal.handling.mode` to `precise` or `string`")
     }
 
+    /// Converts a plain number. Returns `None` if the form cannot hold it, as with NaN in a decimal.
     fn convert(&self, text: &Text, schema: &Schema) -> Option<Value> {
         Some(match self.form {
             Form::Fixed(scale) => {
@@ -109,6 +116,7 @@ impl Numeric {
             units = (units + divisor / 2) / divisor;
             scale = wanted;
         }
+        // Some locales put a negative amount in parentheses.
         Some(small(if text.contains(['-', '(']) { -units } else { units }, scale)?.to_string())
     }
 }

@@ -27,6 +27,8 @@ pub(in crate::postgres) enum Temporal {
     IntervalText,
 }
 
+/// The codec and schema of a temporal type, or `None` for any other. `modifier` is the number of digits after the
+/// point, or -1 for the default of 6.
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let precision = usize::try_from(modifier).unwrap_or(6).min(6);
     let unit = Unit::of(&modes.time, name == "time", precision);
@@ -67,6 +69,7 @@ impl Temporal {
         }
     }
 
+    /// Converts PostgreSQL's text. Returns `None` if the schema cannot hold the value.
     pub(super) fn decode(self, text: &str) -> Option<Value> {
         if text.ends_with("infinity") {
             return self.infinity(text);
@@ -74,10 +77,12 @@ impl Temporal {
         Some(match self {
             Temporal::Date(unit) => unit.date(&date(text)?.0)?,
             Temporal::Time(unit) => unit.time(time(text)?.0)?,
+            // With 0 digits, a text has only as many digits after the point as it needs.
             Temporal::Timestamp(unit) => timestamp(text, unit, 0)?,
             // The session's time zone is UTC.
             Temporal::ZonedTimestamp(digits) => timestamp(text, Unit::Iso, digits)?,
             Temporal::ZonedTime => match time(text)? {
+                // The time is converted to UTC, and wraps around midnight. Only `24:00:00+00` stays as it is.
                 (DAY_US, 0) => iso_time(String::new(), DAY_US, 0),
                 (us, offset) => iso_time(String::new(), (us - offset).rem_euclid(DAY_US), 0),
             },
@@ -95,6 +100,7 @@ impl Temporal {
         })
     }
 
+    /// What the conversion drops of this value, and the remedy.
     pub(super) fn loss(self, text: &str) -> Option<&'static str> {
         match self {
             Temporal::Time(Unit::Connect) | Temporal::Timestamp(Unit::Connect) if digits::fraction(text) > 3 => {
@@ -106,6 +112,7 @@ impl Temporal {
             Temporal::ZonedTime if !text.ends_with("+00") => {
                 Some("its offset, and is in UTC; store the zone separately")
             }
+            // An interval that starts with `PT` has only hours, minutes and seconds.
             Temporal::IntervalMicros if !text.starts_with("PT") => {
                 Some("its months and days, which became microseconds; set `interval.handling.mode=string`")
             }
@@ -113,7 +120,9 @@ impl Temporal {
         }
     }
 
+    /// Debezium's value for `infinity` or `-infinity`.
     fn infinity(self, text: &str) -> Option<Value> {
+        // The index into each pair: 0 for the positive value, and 1 for the negative one.
         let side = usize::from(text.starts_with('-'));
         Some(match self {
             Temporal::ZonedTimestamp(_) | Temporal::IntervalText => text.into(),
@@ -135,9 +144,11 @@ fn date(text: &str) -> Option<(Date, &str)> {
     let (year, rest) = number(before_christ.unwrap_or(text))?;
     let (month, rest) = number(rest.strip_prefix('-')?)?;
     let (day, rest) = number(rest.strip_prefix('-')?)?;
+    // `Date` counts 1 BC as the year 0.
     Some((Date { year: if before_christ.is_some() { 1 - year } else { year }, month, day }, rest))
 }
 
+/// Converts a date with a time. It ignores the offset, which is 0 in the session's time zone.
 fn timestamp(text: &str, unit: Unit, digits: usize) -> Option<Value> {
     let (date, rest) = date(text)?;
     let us = time(rest.strip_prefix(' ')?)?.0;
@@ -157,6 +168,7 @@ fn clock(mut text: &str) -> Option<(i64, &str)> {
         let (part, rest) = number(text).filter(|(part, _)| *part < 100)?;
         seconds += part * weight;
         text = rest.strip_prefix(':').unwrap_or(rest);
+        // No colon follows, so this was the last part.
         if text.len() == rest.len() {
             break;
         }
@@ -169,6 +181,7 @@ fn time(text: &str) -> Option<(i64, i64)> {
     let (mut us, mut rest) = clock(text)?;
     if let Some(fraction) = rest.strip_prefix('.') {
         let (digits, after) = number(fraction)?;
+        // The fraction is scaled from its number of digits to microseconds.
         us += digits * 10_i64.pow(6_u32.checked_sub((fraction.len() - after.len()) as u32)?);
         rest = after;
     }
@@ -182,6 +195,7 @@ fn time(text: &str) -> Option<(i64, i64)> {
 /// Years, months, days, hours, minutes and seconds.
 fn interval(text: &str) -> Option<[f64; 6]> {
     let mut parts = [0.0; 6];
+    // `M` stands for months before the `T`, and for minutes after it.
     let mut in_time = false;
     for item in text.strip_prefix('P')?.split_inclusive(|letter: char| letter.is_ascii_uppercase()) {
         let (amount, unit) = item.split_at_checked(item.len() - 1)?;

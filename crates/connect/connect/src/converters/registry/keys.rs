@@ -20,6 +20,7 @@ pub(super) const OF_CLIENT: &[&str] = &[
     "schema.registry.max.retries",
 ];
 
+/// The keys that all formats share, followed by those of `format`.
 pub(super) fn keys(format: SchemaType) -> Vec<Key> {
     let flag = |name, default, doc| Key::new(name, KeyType::Boolean, doc).default(default);
     let mut keys = vec![
@@ -65,6 +66,7 @@ pub(super) fn keys(format: SchemaType) -> Vec<Key> {
     keys
 }
 
+/// How schemas and values are converted. The keys of the other formats count as off.
 pub(super) fn options(config: &Config) -> Options {
     let mut options = Options::default();
     options.ignores_defaults = config.flag("ignore.default.for.nullables");
@@ -86,14 +88,18 @@ pub(super) fn client(config: &Config) -> Result<Client, ConfigError> {
     let properties = config.properties().iter();
     let properties =
         properties.map(|(key, value)| (&**key, if key.ends_with(".location") { value.trim() } else { value }));
+    // A validation error must name a key, so all errors of the client get that of the URL.
     ClientOptions::from_properties(properties).and_then(Client::new).map_err(|error| ConfigError::new(URL, error))
 }
 
+/// Which subject and schema records are written with, and where the schema's id goes. `role` says whether the converter
+/// handles keys, values or headers.
 pub(super) fn encoder_options(config: &Config, role: Role) -> Result<EncoderOptions, ConfigError> {
     let mut options = EncoderOptions::default();
     options.is_key = role == Role::Key;
     let [strategy, serializer] = ["subject.name.strategy", "schema.id.serializer"]
         .map(|name| format!("{}.{name}", if options.is_key { "key" } else { "value" }));
+    // A class is matched without its package.
     let class = |key| config.text(key).rsplit('.').next().unwrap_or_default();
     let unknown = |key| ConfigError::new(key, format!("the class `{}` is not supported", class(key)));
     options.subject = match class(&strategy) {
@@ -104,9 +110,11 @@ pub(super) fn encoder_options(config: &Config, role: Role) -> Result<EncoderOpti
     };
     options.guid_in_header = match class(&serializer) {
         "" | "PrefixSchemaIdSerializer" => false,
+        // The converter of a header cannot put the id into a further header.
         "HeaderSchemaIdSerializer" if role != Role::Header => true,
         _ => return Err(unknown(&serializer)),
     };
+    // The first setting that applies wins. `use.schema.id` is off with its default of -1.
     options.selection = match config.integer("use.schema.id").and_then(|id| i32::try_from(id).ok()) {
         _ if config.flag("auto.register.schemas") => Selection::AutoRegister,
         Some(id @ 0..) => Selection::Id(id),
@@ -115,6 +123,7 @@ pub(super) fn encoder_options(config: &Config, role: Role) -> Result<EncoderOpti
     };
     options.normalize = config.flag("normalize.schemas");
     let seconds = config.count("latest.cache.ttl.sec");
+    // Without a positive time, the latest version is cached for ever.
     options.latest_lifetime = (seconds > 0).then(|| Duration::from_secs(seconds as u64));
     Ok(options)
 }
