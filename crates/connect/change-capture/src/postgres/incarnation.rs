@@ -66,8 +66,8 @@ impl Incarnation {
             let diverged =
                 format!("is on the timeline {}, which left the offset's timeline before the offset", self.timeline);
             return Ok(old.is_left_before(end, resume).then_some(diverged));
-        // A restore needs a restart. So the WAL is the same if the server has run since the offset was written.
         } else if self.started_us <= old.started_us.max(time_us) {
+            // A restore needs a restart. So the WAL is the same if the server has run since the offset was written.
             return Ok(None);
         }
         // The server has started again. If the slot cannot be read, the stream reports that.

@@ -348,8 +348,8 @@ pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Lis
             if let Err(error) = check_identities(&publication, [table].into_iter(), "do not publish them") {
                 settings.warn(&table.id(), "blocked", error.message);
             }
-        // A partitioned table has no rows of its own, so only its partitions are reported.
         } else if !table.is_partitioned && settings.selection.captures(&table.schema, &table.name)? {
+            // A partitioned table has no rows of its own, so only its partitions are reported.
             let message = "the publication lacks the table, so its changes are not captured; add it, or leave it out \
                 of the lists";
             settings.warn(&table.id(), "unpublished", message);
