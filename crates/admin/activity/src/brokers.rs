@@ -15,7 +15,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// report it.
 pub async fn principal(admin: &Admin) -> Option<String> {
     let admin = admin.within(TIMEOUT);
-    let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|node| node.node.id));
+    let include_fenced = false;
+    let brokers =
+        Vec::from_iter(admin.describe_cluster(include_fenced).await.ok()?.nodes.iter().map(|node| node.node.id));
     let mut request = DescribeActivityRequest::default();
     request.set_wants_principal(true);
 
@@ -58,27 +60,33 @@ pub async fn ask_all(
     query: &ActivityQuery,
     has_section: fn(&ActivityReport) -> bool,
 ) -> Result<Reports, AdminError> {
-    let cluster = admin.describe_cluster(false).await?;
+    let include_fenced = false;
+    let cluster = admin.describe_cluster(include_fenced).await?;
     let brokers: Vec<NodeId> = cluster.nodes.iter().map(|node| node.node.id).collect();
     Ok(ask(admin, &brokers, query, has_section).await)
 }
 
 /// Notes that `items` are hidden, if the caller lacks Describe on the cluster. The brokers omit them without an error.
+/// The note goes to the client's `unknowns`, which collect what a command could not read and are shown with its result.
 pub async fn note_if_restricted(admin: &Admin, items: &str) {
     // A broker counts tokens only for a caller with that permission. Unlike a rejected request, this logs no denial.
+    // The query asks for the number of delegation tokens of an empty principal. Only the presence of a count matters.
     let query = ActivityQuery { tokens_of: Some(String::new()), ..ActivityQuery::default() };
     let Ok(nodes) = admin.nodes().await else { return };
     for node in nodes {
-        // The main request has shown which brokers do not respond.
+        // Failures are not recorded, because the main request has shown which brokers do not respond.
         let reports = ask(&admin.unrecorded(), &[node.id], &query, |_| true).await;
         let Some(report) = reports.of_brokers.get(&node.id) else { continue };
         if report.tokens.is_none() {
             admin.unknowns().note(format!("{items} are hidden without Describe on the cluster"));
         }
+        // One report is enough to show the caller's permission.
         return;
     }
 }
 
+/// Sends the query to these brokers. One that fails, or whose report does not satisfy `has_section`, is listed in
+/// `silent` with the reason.
 pub(crate) async fn ask(
     admin: &Admin,
     brokers: &[NodeId],
@@ -86,6 +94,8 @@ pub(crate) async fn ask(
     has_section: fn(&ActivityReport) -> bool,
 ) -> Reports {
     let mut request = DescribeActivityRequest::default();
+    // Despite its name, this field carries every kind of `ActivityQuery`, as JSON. The report comes back in the same
+    // way.
     request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     let admin = admin.within(TIMEOUT.min(admin.timeout()));
 
@@ -96,7 +106,7 @@ pub(crate) async fn ask(
                 reports.now_ms = reports.now_ms.max(response.now_at_ms);
                 let json = response.traffic_report();
                 let report: Option<ActivityReport> = json.and_then(|json| serde_json::from_str(json).ok());
-                // A broker leaves this section out without an error.
+                // A broker omits the load without an error, so only a note can tell the user that it is missing.
                 if query.load.is_some() && report.as_ref().is_some_and(|report| report.load.is_none()) {
                     let needs = "Describe on the cluster, and a version of Vltava that reports it";
                     admin.unknowns().note(format!("the brokers' load is unknown: it needs {needs}"));

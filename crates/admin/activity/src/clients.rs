@@ -29,6 +29,8 @@ pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await?;
 
+    // Two kinds of clients are missing without an error: those that ACLs hide, and those of stopped brokers. Both calls
+    // add a note to the admin client's unknowns.
     crate::note_if_restricted(admin, HIDDEN_CLIENTS).await;
     crate::stopped::note(admin, "the clients that it has served are unknown").await;
 
@@ -40,6 +42,7 @@ pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
 }
 
 /// Takes the clients out of the reports.
+/// Entries with the same principal, client id and host are added up across the brokers.
 pub fn combine(reports: &mut Reports) -> Clients {
     let mut by_identity: BTreeMap<[String; 3], Client> = BTreeMap::new();
     for client in reports.of_brokers.values_mut().flat_map(|report| report.client_list.take().unwrap_or_default()) {
@@ -55,8 +58,8 @@ pub fn combine(reports: &mut Reports) -> Clients {
     Clients { now_ms: reports.now_ms, all, notes: reports.notes("its clients are unknown") }
 }
 
-/// Whether it is one of the cluster's own nodes, which no list of clients includes by default. Without ACLs any client
-/// can send a request of a node, so its software counts too.
+/// Whether it is one of the cluster's own nodes, which no list of clients includes by default. `is_node` alone does not
+/// prove that, because without ACLs any client can send a node's request. So the software's name must match too.
 pub fn is_own_node(client: &Client) -> bool {
     client.is_node && client.software_name == "vltava-node"
 }
@@ -68,6 +71,7 @@ pub fn software(client: &Client) -> String {
     }
 
     let mut text = format!("{} {}", client.software_name, client.software_version);
+    // Further versions of the same software are listed without repeating its name.
     let mut last_name = &client.software_name;
     for (name, version) in &client.other_software {
         text += &if name == last_name { format!(", {version}") } else { format!(", {name} {version}") };
@@ -105,6 +109,7 @@ impl Version {
 
 /// Even the newest libraries keep early versions of most APIs, because they need none of the later features. They do
 /// follow these three, whose flexible versions (KIP-482) came with Kafka 2.4 to 2.8.
+/// So only a version of these three from before the flexible ones counts as old.
 fn is_old(api: Api, version: i16) -> bool {
     matches!(api, Api::Produce | Api::Fetch | Api::Metadata) && Some(version) < api.flexible_since()
 }

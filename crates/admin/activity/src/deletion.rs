@@ -41,7 +41,9 @@ pub fn is_protected(config: &[ConfigEntry]) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// Never fails, because a missing preview must not prevent a deletion.
+/// Finds the clients and dependents of the topics, and whether they are protected. A dependent needs a topic even
+/// without traffic, as a group, a connector or a mirror does. Never fails, because a missing preview must not prevent a
+/// deletion.
 pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     let resources: Vec<ConfigResource> = names.iter().map(ConfigResource::topic).collect();
     let mut is_protected = BTreeMap::new();
@@ -57,9 +59,12 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
         return Preview::default();
     }
 
+    // The preview is shown before the deletion is confirmed. So it collects its own failed reads and lists them among
+    // its notes, instead of leaving them to the end of the command.
     let unknowns = Unknowns::default();
     let mut usage = topics::before_loss(&admin.recording(&unknowns), &names).await;
     crate::add_unknowns(&mut usage.notes, &unknowns);
+
     let mut preview = Preview { topics: BTreeMap::new(), notes: usage.notes };
     for (name, is_protected) in is_protected {
         let topic = usage.topics.remove(&name).unwrap_or_default();
@@ -68,6 +73,7 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
         let is_uncertain = matches!(used, Use::Unknown(_));
 
         let mut users = [client_lines(&topic, usage.now_ms), limited(topic.dependent_lines(), "dependents")].concat();
+        // If the use is unknown, a last line says why.
         match used {
             Use::Unknown(Doubt::ShortHistory) => users.push(topic.history_limit(usage.now_ms)),
             // The lines of the dependents have that reason.
@@ -79,23 +85,26 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     preview
 }
 
+/// One line for each client that has written or read the topic, with the times of its last uses.
 fn client_lines(topic: &TopicUsage, now_ms: i64) -> Vec<String> {
-    let deeds = |last: topics::LastUse| {
+    let describe_uses = |last: topics::LastUse| {
         let wrote = last.written_ms.map(|at_ms| format!("wrote {} ago", format_duration(now_ms - at_ms)));
         let read = last.read_ms.map(|at_ms| format!("read {} ago", format_duration(now_ms - at_ms)));
         Vec::from_iter(wrote.into_iter().chain(read)).join(" and ")
     };
     // The caller may not see other users, or the last use is older than the list of users.
     if topic.users.is_empty() && topic.last.latest_ms().is_some() {
-        return vec![format!("a client {}", deeds(topic.last))];
+        return vec![format!("a client {}", describe_uses(topic.last))];
     }
 
     let line = |user: &topics::User| {
-        format!("client '{}' of {} at {} {}", user.client_id, user.principal, user.host, deeds(user.last))
+        format!("client '{}' of {} at {} {}", user.client_id, user.principal, user.host, describe_uses(user.last))
     };
     limited(topic.users.iter().map(line).collect(), "clients")
 }
 
+/// Replaces the lines beyond `MAX_NAMED` with their count. A single extra line stays, because the count would take a
+/// line too.
 fn limited(mut lines: Vec<String>, noun: &str) -> Vec<String> {
     if lines.len() > MAX_NAMED + 1 {
         let more = lines.split_off(MAX_NAMED).len();

@@ -42,6 +42,8 @@ impl Denial {
         }
         TOPIC_ERRORS.into_iter().find_map(|(ending, may_be_partition, operation)| {
             let (before, _) = error.split_once(ending)?;
+            // The last word before the ending is `TOPIC` or `TOPIC-PARTITION`. A topic's own name can end in a number
+            // too, so the suffix stays if the text calls the word "the topic".
             let (context, name) = before.rsplit_once(' ').unwrap_or(("", before));
             let topic = match name.rsplit_once('-') {
                 Some((topic, number))
@@ -51,6 +53,7 @@ impl Denial {
                 }
                 _ => name,
             };
+            // Text that only resembles such an error gives no denial.
             types::validate_topic_name(topic).ok()?;
             Some(Denial::new(operation, AclResourceType::Topic, topic))
         })
@@ -93,6 +96,7 @@ impl Denial {
     pub fn grant(&self, principal: Option<&str>) -> String {
         let name = match self.kind {
             AclResourceType::Cluster => String::new(),
+            // As a separate word, the name would be parsed as a flag.
             _ if self.name.starts_with('-') => format!("={}", shell_word(&self.name)),
             _ => format!(" {}", shell_word(&self.name)),
         };

@@ -32,8 +32,10 @@ pub async fn user_with_new_password(
     close(admin, name, request).await
 }
 
+/// Asks each unfenced broker to close the user's connections. Only a failure to list the brokers or a missing
+/// permission is an error. Any other problem becomes a sentence in `remaining`.
 async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) -> Result<Disconnected, AdminError> {
-    // Brokers before Kafka 4.0 do not list the fenced ones.
+    // `true` also lists the fenced brokers. Brokers before Kafka 4.0 reject that, and are asked for the others only.
     let cluster = match admin.describe_cluster(true).await {
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
         described => described?,
@@ -54,6 +56,8 @@ async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) 
                 let closed = response.closed_connections();
                 let closed: Option<u64> = closed.and_then(|number| number.parse().ok());
                 result.closed += closed.unwrap_or(0);
+                // In the response to this request, `client_count` is the number of the user's connections that the
+                // broker has kept open.
                 match (closed, response.client_count) {
                     (None, _) => format!("runs an earlier version of Vltava, {cannot}"),
                     (_, 0) => continue,

@@ -50,7 +50,8 @@ pub async fn require(admin: &Admin, feature: PrivateFeature) -> Result<(), Unsup
     let ignored_by = |nodes: &str| Unsupported(format!("{nodes} would ignore {subject}; {remedy}"));
     let unknown = |cause: &str| Unsupported(format!("cannot tell whether a node would ignore {subject}: {cause}"));
 
-    let cluster = admin.describe_cluster(false).await.map_err(|error| unknown(&error.to_string()))?;
+    let include_fenced = false;
+    let cluster = admin.describe_cluster(include_fenced).await.map_err(|error| unknown(&error.to_string()))?;
     let mut request = DescribeActivityRequest::default();
     request.set_required_feature(name);
 
@@ -60,6 +61,8 @@ pub async fn require(admin: &Admin, feature: PrivateFeature) -> Result<(), Unsup
     for id in cluster.nodes.iter().map(|broker| broker.node.id) {
         match admin.describe_activity(&[id], &request).await.remove(&id) {
             Some(Ok(response)) => {
+                // The response names the nodes that lack the feature. An empty text means none, and a broker that does
+                // not know the query omits the field.
                 return match response.nodes_without_feature() {
                     Some("") => Ok(()),
                     Some(nodes) => Err(ignored_by(nodes)),

@@ -45,6 +45,7 @@ impl Leftover {
 }
 
 impl Leftovers {
+    /// Adds the names of one kind, or a note if they could not be read.
     fn add(&mut self, kind: &'static str, title: &'static str, names: Result<BTreeSet<String>, AdminError>) {
         // A cluster without ACLs or without tokens has none.
         let is_off = |code| matches!(code, ErrorCode::SecurityDisabled | ErrorCode::DelegationTokenAuthDisabled);
@@ -56,10 +57,12 @@ impl Leftovers {
         }
     }
 
-    /// DescribeDelegationToken omits the tokens that the caller may not describe, so the brokers count them too.
+    /// Adds the user's delegation tokens, and a note if some are or may be hidden. DescribeDelegationToken omits the
+    /// tokens that the caller may not describe, so the brokers count them too.
     async fn add_tokens(&mut self, admin: &Admin, principal: &str) {
         let query = ActivityQuery { tokens_of: Some(principal.to_owned()), ..ActivityQuery::default() };
         let reports = crate::ask_all(admin, &query, |report| report.tokens.is_some()).await.unwrap_or_default();
+        // It is `None` if no broker counts tokens for this caller.
         let count = reports.of_brokers.values().filter_map(|report| report.tokens).max();
         if count == Some(0) {
             return;
@@ -81,12 +84,12 @@ impl Leftovers {
 /// Never fails. It finds what the caller may describe. The topics are those that the user has written, or that its ACLs
 /// name for more than reading. The groups are those that its ACLs name.
 pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
-    // Each kind that cannot be read gets a note of its own.
+    // Each kind that cannot be read gets a note of its own, so the client need not record its failures too.
     let admin = &admin.unrecorded();
     let principal = format!("User:{name}");
     let filter = AclFilter { principal: Some(principal.clone()), ..AclFilter::default() };
     let acls = admin.describe_acls(&filter).await;
-    let allowed = acls.as_deref().unwrap_or_default();
+    let known_acls = acls.as_deref().unwrap_or_default();
 
     let mut leftovers = Leftovers::default();
     let resources = acls.as_ref().map(|acls| acls.iter().map(resource).collect());
@@ -94,9 +97,10 @@ pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     leftovers.add_tokens(admin, &principal).await;
     leftovers.add("quotas", "quotas", quotas(admin, name).await);
     leftovers.add("clients", "connected clients", clients(admin, &principal).await);
-    leftovers.add("topics", "topics", topics(admin, &principal, allowed).await);
-    leftovers.add("groups", "groups", groups(admin, allowed).await);
+    leftovers.add("topics", "topics", topics(admin, &principal, known_acls).await);
+    leftovers.add("groups", "groups", groups(admin, known_acls).await);
 
+    // A cluster that certainly has no groups needs no note about them.
     let has_no_groups = async || {
         let listed = admin.list_groups(&GroupFilter::default()).await;
         listed.is_ok_and(|listed| listed.found.is_empty() && listed.failed.is_empty())
@@ -113,7 +117,7 @@ fn resource(acl: &Acl) -> String {
     format!("{} {}{more}", acl.kind.name().to_lowercase(), acl.name)
 }
 
-/// An ACL for `*` names no resource.
+/// Whether an ALLOW ACL covers the resource by its name or a prefix. An ACL for `*` names no resource.
 fn is_named(acls: &[Acl], kind: AclResourceType, name: &str) -> bool {
     let mut allowing = acls.iter().filter(|acl| acl.kind == kind && acl.permission == AclPermission::Allow);
     allowing
@@ -125,6 +129,7 @@ async fn tokens(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, Admi
     Ok(tokens.into_iter().filter(|token| token.owner == principal).map(|token| token.id).collect())
 }
 
+/// The user's quotas as `key=value`, each with the client id to which it is limited, if any.
 async fn quotas(admin: &Admin, name: &str) -> Result<BTreeSet<String>, AdminError> {
     let mut found = BTreeSet::new();
     for (entity, quotas) in admin.describe_client_quotas(&QuotaFilter::default()).await? {
@@ -146,6 +151,7 @@ async fn clients(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, Adm
     Ok(own.map(|client| format!("'{}' at {}", client.client_id, client.host)).collect())
 }
 
+/// The topics that the user's ACLs name for more than reading, and those that the brokers have seen it write.
 async fn topics(admin: &Admin, principal: &str, acls: &[Acl]) -> Result<BTreeSet<String>, AdminError> {
     let mut names: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
     // A topic that the user only reads belongs to another team.

@@ -105,6 +105,7 @@ pub enum Presence {
 }
 
 impl Claim {
+    /// Reads a record's value. Missing and invalid fields get their defaults, and a first claim counts from `offset`.
     fn parse(kind: &str, owner: &str, offset: i64, value: &[u8]) -> Claim {
         let value: Value = serde_json::from_slice(value).unwrap_or_default();
         let text = |field: &str| value[field].as_str().map(str::to_owned);
@@ -113,6 +114,7 @@ impl Claim {
             None if value["orphaned"] == true => Presence::Orphaned,
             None => Presence::Declared,
         };
+        // Earlier versions have stored a hash of the object's secrets in this field.
         let has_fingerprint = !value["secrets"].is_null();
         let credential =
             CREDENTIALS.into_iter().find(|(_, name)| value["credential"] == *name).map(|(credential, _)| credential);
@@ -121,6 +123,7 @@ impl Claim {
             identity: text("id").unwrap_or_default(),
             since: value["since"].as_i64().unwrap_or(offset),
             resource: text("resource"),
+            // In such an old claim on a user, the hash shows that the owner has given a password.
             credential: credential.or((has_fingerprint && kind == USER).then_some(Credential::Password)),
             transfer: TRANSFERS.into_iter().find(|(_, name)| value["transfer"] == *name).map(|(transfer, _)| transfer),
             presence,
@@ -144,6 +147,7 @@ impl Claim {
             Presence::Orphaned => value["orphaned"] = true.into(),
             Presence::Deleted(evidence) => value["deletion"] = evidence.as_str().into(),
         }
+        // The record has the same key as its tombstone.
         (self.tombstone(kind, name).0, Some(value.to_string()))
     }
 
@@ -158,6 +162,7 @@ impl Claim {
     }
 
     /// The claim after a change of its document's presence. A returning document of an orphaned topic is an adoption.
+    /// An adoption takes over an existing object, so the owner's next run is checked like one after a transfer.
     pub fn with_presence(&self, kind: &str, presence: Presence) -> Claim {
         let returns = kind == TOPIC && self.presence == Presence::Orphaned && presence != Presence::Orphaned;
         let transfer = self.transfer.or(returns.then_some(Transfer::Checked));
@@ -180,6 +185,7 @@ impl Claim {
     }
 
     /// Says which owner undoes a change by hand, and how to pause that owner.
+    /// `None` for a claim that only reserves a name, because nothing undoes a change there.
     pub fn warning(&self, kind: &str, name: &str) -> Option<String> {
         if self.is_reservation() {
             return None;
@@ -191,6 +197,7 @@ impl Claim {
             let summary = self.summary();
             return Some(format!("{kind} {name} belongs to the owner {summary}; a new document undoes the change"));
         }
+        // Only the Kubernetes operator has an owner name of this form. Any other owner runs `vltava apply`.
         let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|rest| rest.split_once('/')) else {
             return Some(format!(
                 "{start}, whose next `vltava apply` makes it equal to its document again, unless that is paused; \
@@ -227,6 +234,7 @@ pub struct Owners {
 impl Owners {
     /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable. A
     /// recording client then gets a note.
+    /// Such a client collects what a command could not read, to show it with the result.
     pub async fn visible(admin: &Admin) -> Owners {
         Owners::unless_denied(admin).await.unwrap_or_else(|sentence| {
             admin.unknowns().note(sentence);
@@ -237,6 +245,7 @@ impl Owners {
     /// The same, but a caller that may not read the log gets the note's sentence, to show it in its own way.
     pub async fn unless_denied(admin: &Admin) -> Result<Owners, String> {
         let mut owners = Owners::default();
+        // The client records nothing here, because the sentence below reports a failure.
         let Err(error) = Box::pin(owners.refresh(&admin.unrecorded().within(LOOKUP_TIMEOUT))).await else {
             return Ok(owners);
         };
@@ -272,6 +281,8 @@ impl Owners {
         self.moving.contains(topic)
     }
 
+    /// Applies one record of the log. It replaces its owner's earlier claim on the object, and a tombstone removes
+    /// that.
     fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
         let key: Value = serde_json::from_slice(key).unwrap_or_default();
         let [Some(kind), Some(name), Some(owner)] = [0, 1, 2].map(|index| key[index].as_str()) else { return };
@@ -299,6 +310,8 @@ impl Owners {
             Some(Err(error)) if !is_absent(&error) => return Err(error),
             _ => None,
         };
+        // The state is read again from the start if the topic was created again, the last read has failed, or
+        // compaction may have removed tombstones since then.
         if topic_id != self.topic_id || self.read_at.is_none_or(|at| at.elapsed() > MAX_IDLE) {
             *self = Owners { topic_id, ..Owners::default() };
         }
@@ -309,6 +322,7 @@ impl Owners {
     pub async fn read(&mut self, admin: &Admin) -> Result<(), AdminError> {
         // Unlike Fetch, ListOffsets waits until a new leader knows its high watermark.
         let end = offset(admin, OffsetSpec::Latest).await?;
+        // The log has been truncated to before the position, so the state may have records that it lacks.
         if end < self.next_offset {
             *self = Owners { topic_id: self.topic_id, ..Owners::default() };
         }

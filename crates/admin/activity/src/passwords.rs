@@ -67,6 +67,7 @@ impl std::error::Error for PasswordError {}
 
 /// Compares a password with the user's credentials, once all brokers agree on them. It needs Alter on the cluster.
 pub async fn compare(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, PasswordError> {
+    // Any credentials will do, so this waits only for the brokers to agree.
     poll(admin, user, password, |_| true).await
 }
 
@@ -93,6 +94,8 @@ pub async fn check(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stor
     if credentials.is_empty() {
         return Err(PasswordError::NoPassword);
     }
+    // A second rotation would end the old password early. Credentials that already have the new password do not count,
+    // so that an interrupted rotation can be repeated.
     match credentials.iter().filter(|stored| !stored.is_equal).filter_map(|stored| stored.old_end_ms).max() {
         Some(end_ms) => Err(PasswordError::InProgress(end_ms)),
         None => Ok(credentials),
@@ -150,10 +153,12 @@ async fn poll(
 
 /// One attempt. `TimedOut` means that a later one may succeed.
 async fn read(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, PasswordError> {
-    let cluster = admin.describe_cluster(false).await.map_err(PasswordError::Request)?;
+    let include_fenced = false;
+    let cluster = admin.describe_cluster(include_fenced).await.map_err(PasswordError::Request)?;
     let brokers: Vec<NodeId> = cluster.nodes.iter().map(|broker| broker.node.id).collect();
     let admin = admin.within(crate::brokers::TIMEOUT.min(admin.timeout()));
 
+    // The first round only fetches the salts and iteration counts. The second compares the password, hashed with those.
     let salts = ask(&admin, &brokers, &query(user, password, &[])).await?;
     let compared = ask(&admin, &brokers, &query(user, password, &salts)).await?;
 
@@ -166,6 +171,8 @@ async fn read(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, 
 
 /// The query for all mechanisms. It compares the password with those credentials whose salts are given.
 pub(crate) fn query(user: &str, password: &str, salts: &[Stored]) -> PasswordQuery {
+    // A check value identifies a credential, but lets no eavesdropper authenticate. An empty one compares nothing. The
+    // iteration count comes from a broker, and decides how long the hashing takes, so it must be within SCRAM's limits.
     let check_value = |mechanism: ScramMechanism| match salts.iter().find(|stored| stored.mechanism == mechanism) {
         Some(stored) if (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&stored.iterations) => {
             ScramCredential::of_password(mechanism.hash(), password, &stored.salt, stored.iterations).check_value()
@@ -194,6 +201,7 @@ async fn ask(admin: &Admin, brokers: &[NodeId], query: &PasswordQuery) -> Result
             Err(error) => return Err(failure(id, error)),
         };
         let mut credentials = Vec::new();
+        // The report has the credentials in the order of the query.
         for (mechanism, reported) in ScramMechanism::ALL.into_iter().zip(report.credentials) {
             // A credential that does not exist has no iterations.
             let Ok(iterations @ 1..) = u32::try_from(reported.iterations) else { continue };
@@ -215,6 +223,7 @@ async fn ask(admin: &Admin, brokers: &[NodeId], query: &PasswordQuery) -> Result
     Ok(credentials)
 }
 
+/// Classifies a broker's error. `TimedOut` makes `poll` try again, and the others end it.
 fn failure(broker: NodeId, error: AdminError) -> PasswordError {
     match error.code() {
         Some(ErrorCode::UnsupportedVersion) => PasswordError::CannotCompare(broker),

@@ -28,11 +28,13 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
+    /// Notes that groups are missing because of this error. Only the first error is named.
     fn miss(&mut self, error: &AdminError) {
         self.note.get_or_insert_with(|| format!("some groups are unknown ({error})"));
     }
 }
 
+/// Finds the groups that have offsets or assigned partitions in the topics. A failed request only sets the note.
 pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
     let mut readers = Readers::default();
     let ids = match search(admin, topics).await {
@@ -47,6 +49,8 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
             Err(error) => readers.miss(&error),
         }
     }
+
+    // Share groups commit no offsets. Their start offsets take that place, and need a request for each group.
     let with_commits = groups.iter().filter(|group| group.kind != GroupKind::Share);
     let with_commits: Vec<String> = with_commits.map(|group| group.group_id.clone()).collect();
     let mut committed = admin.list_offsets_of_groups(&with_commits).await;
@@ -60,7 +64,7 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
         let offsets = offsets.inspect_err(|error| readers.miss(error)).unwrap_or_default();
 
         let assigned = group.members.iter().flat_map(|member| &member.assignment);
-        // During a rebalance no member may have partitions.
+        // During a rebalance no member may have partitions. The members then count for all of the group's topics.
         let assigned_topics: BTreeSet<&str> = assigned.clone().map(|key| &*key.topic).collect();
         for key in offsets.keys().chain(assigned).filter(|key| wanted.contains(&*key.topic)) {
             let of_topic = readers.of_topics.entry(key.topic.to_string()).or_default();
@@ -74,11 +78,13 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
 }
 
 /// Lets the coordinators select the groups. `None` if one of them cannot.
+/// It is also `None` for too many topics. The caller then lists all groups.
 async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
     if topics.len() > MAX_SEARCHED_TOPICS {
         return None;
     }
-    let cluster = admin.describe_cluster(false).await.ok()?;
+    let include_fenced = false;
+    let cluster = admin.describe_cluster(include_fenced).await.ok()?;
     let brokers: Vec<i32> = cluster.nodes.iter().map(|node| node.node.id).collect();
 
     let mut ids = BTreeSet::new();
@@ -86,6 +92,7 @@ async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
         let mut request = DescribeActivityRequest { include_groups: true, limit: i32::MAX, ..Default::default() };
         request.set_groups_of_topic(topic.clone());
         for response in admin.describe_activity(&brokers, &request).await.into_values() {
+            // A coordinator that is still loading would miss groups, and an earlier version ignores the filter.
             let response =
                 response.ok().filter(|response| !response.is_loading_groups && response.is_filtered_by_topic())?;
             ids.extend(response.groups.iter().map(|group| group.group_id.to_string()));

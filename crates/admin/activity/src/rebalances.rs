@@ -31,6 +31,7 @@ pub struct Repeats {
 
 impl Repeats {
     /// The report in a group that was requested with its rebalances.
+    /// `None` unless the group keeps rebalancing.
     pub fn of(group: &Group) -> Option<Repeats> {
         let details = details(group.rebalances.first()?)?;
         let report = &details["repeats"];
@@ -41,7 +42,7 @@ impl Repeats {
             explanation: report["explanation"].as_str()?.to_owned(),
             clients: group.rebalances.iter().filter_map(client).collect(),
         };
-        // Short runs of a tool or a job interrupt no other member.
+        // Restarts in a group that is empty now are short runs of a tool or a job, which interrupt no other member.
         (group.member_count > 0 || repeats.cause != "restarts").then_some(repeats)
     }
 
@@ -102,6 +103,7 @@ pub async fn attribute_to_rejections(admin: &Admin, groups: Vec<&mut Repeats>) {
     // The admin client records a failed read among its unknowns, which the caller prints.
     let Ok(mut reports) = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await else { return };
 
+    // For each client id and host with rejected requests, this describes the latest rejection.
     let mut explanations = BTreeMap::new();
     for client in clients::combine(&mut reports).all {
         let Some(latest) = client.rejected.iter().max_by_key(|request| request.at_ms) else { continue };

@@ -2,6 +2,8 @@
 //!
 //! A change never waits for its report. Reports wait in memory, and a gap stands for those that exceed a limit.
 //! A crash loses them, so each instance sends heartbeats to all brokers. They mark a gap if it times out.
+//!
+//! A *gap* is an entry of the history which marks that changes are or may be missing.
 
 mod queue;
 
@@ -51,6 +53,7 @@ struct Shared {
 impl Reporter {
     /// Connects with `client`. `service` names the reporter in gaps and in the log.
     pub fn start(service: &'static str, client: ClientConfig) -> Reporter {
+        // The random number tells this run of the service from others, in heartbeats and in the ids of changes.
         let instance = u64::from_be_bytes(runtime::random_bytes());
         let shared = Arc::new(Shared {
             service,
@@ -85,11 +88,14 @@ impl Reporter {
     pub async fn flush(&self) {
         self.heartbeats.abort();
         let send = async {
+            // The instance announces its end only after all reports are accepted. Otherwise its heartbeats time out,
+            // and the brokers mark a gap for the lost changes.
             if self.shared.send_all().await {
                 let last = Heartbeat { instance: self.shared.instance, sequence: 0, is_leaving: true };
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.shared.send_heartbeat(last)).await;
             }
         };
+        // Whatever the outcome, the length of the queue shows what was not sent.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, send).await;
 
         let changes = self.shared.queue.lock().len();
@@ -99,9 +105,11 @@ impl Reporter {
         }
     }
 
+    /// Stamps the change with the time and the outcome, and queues it for the sending task.
     fn report(&self, mut change: Change, outcome: &str) {
         change.at_ms = Clock::system().now_ms();
         change.outcome = outcome.to_owned();
+        // This cuts the texts that a client has chosen, so that the change fits into a batch.
         change.shorten();
         self.shared.queue.lock().push(change);
         self.shared.queued.notify_one();
@@ -144,20 +152,23 @@ pub async fn report_access(admin: &Admin, change: Change) -> Result<(), AdminErr
     let json = serde_json::to_vec(&[Change { id, ..change }]).unwrap_or_default();
     let admin = admin.within(REQUEST_TIMEOUT);
 
+    // Without a permit, too many reports wait already, so this one gets a single attempt.
     let permit = WAITING_ACCESSES.try_acquire();
     let deadline = tokio::time::Instant::now() + ACCESS_TIMEOUT;
     let mut backoff = RETRY;
     loop {
         let Err(error) = send(&admin, json.clone()).await else { return Ok(()) };
-        // A broker of an earlier version denies it.
+        // A broker of an earlier version denies it, so a retry would not help.
         if is_denied(&error) || permit.is_err() || tokio::time::Instant::now() >= deadline {
             return Err(error);
         }
+        // The random number is the jitter of the delay.
         tokio::time::sleep(backoff.next_delay(u64::from_be_bytes(runtime::random_bytes()))).await;
     }
 }
 
 impl Shared {
+    /// The admin client, which is built on first use. If that fails, every call returns the same error.
     fn admin(&self) -> Result<&Admin, AdminError> {
         let connect = || match Admin::new(AdminConfig::new(self.client.clone())) {
             Ok(admin) => Ok(admin.within(REQUEST_TIMEOUT)),
@@ -173,7 +184,8 @@ impl Shared {
         }
     }
 
-    /// A broker that misses it at worst marks a gap where nothing is missing.
+    /// Sends it to all brokers and ignores their responses. A broker that misses it at worst marks a gap where nothing
+    /// is missing.
     async fn send_heartbeat(&self, heartbeat: Heartbeat) {
         let query = ActivityQuery { heartbeat: Some(heartbeat), ..ActivityQuery::default() };
         if let Ok(admin) = self.admin() {
@@ -186,6 +198,7 @@ impl Shared {
             self.queued.notified().await;
             let mut backoff = RETRY;
             while !self.send_all().await {
+                // The random number is the jitter of the delay.
                 tokio::time::sleep(backoff.next_delay(u64::from_be_bytes(runtime::random_bytes()))).await;
             }
         }
@@ -212,12 +225,14 @@ async fn send(admin: &Admin, json: Vec<u8>) -> Result<(), AdminError> {
     request.set_changes_report(json);
     let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
 
-    let brokers = match admin.describe_cluster(false).await {
+    let include_fenced = false;
+    let brokers = match admin.describe_cluster(include_fenced).await {
         Ok(cluster) if cluster.nodes.is_empty() => return Err(AdminError::Unanswered("report_changes")),
         Ok(cluster) => cluster.nodes,
         Err(error) if is_unsupported(&error) => return Ok(()),
         Err(error) => return Err(error),
     };
+    // One broker's acceptance is enough, and a denial would be the same on all. Otherwise the last error counts.
     let mut result = Ok(());
     for id in brokers.iter().map(|broker| broker.node.id) {
         match admin.describe_activity(&[id], &request).await.remove(&id) {
@@ -236,7 +251,8 @@ struct Sender {
 }
 
 impl Sender {
-    /// The service itself logs that the cluster is unavailable.
+    /// Logs the command that grants the missing permission, at the first denial. Other errors are not logged, because
+    /// the service itself logs that the cluster is unavailable.
     async fn warn_once(&mut self, admin: &Admin, service: &str, error: &AdminError) {
         if !is_denied(error) || self.has_warned {
             return;

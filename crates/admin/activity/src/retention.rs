@@ -77,21 +77,26 @@ struct Lowered {
 
 /// What these changes of topics or brokers would delete. Invalid changes delete nothing, because the cluster rejects them.
 pub async fn preview(admin: &Admin, resources: &[ConfigResource], changes: &[ConfigChange], now_ms: i64) -> Preview {
-    // The preview is shown before a question, so it cannot leave its missing parts to the end of the command.
+    // The preview is shown before the user confirms the change, so it collects its own failed reads, instead of leaving
+    // them to the end of the command.
     let unknowns = Unknowns::default();
     let mut preview = read_preview(&admin.recording(&unknowns), resources, changes, now_ms).await;
 
-    // A note makes the command ask. Without a loss or another note, only sizes can be missing, which do not matter.
+    // A note makes the command ask for confirmation. Without a loss or another note, only sizes can be missing, which
+    // do not matter.
     if !preview.topics.is_empty() || !preview.notes.is_empty() {
         crate::add_unknowns(&mut preview.notes, &unknowns);
     }
     preview
 }
 
+/// Finds the topics whose retention shrinks, the offsets that each partition loses, and how many of those each group
+/// has not read.
 async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[ConfigChange], now_ms: i64) -> Preview {
     let mut preview = Preview::default();
     let mut lowered = BTreeMap::new();
     for resource in resources {
+        // The note below reports a failure, so the client does not record it too.
         if let Err(error) = find_lowered(&admin.unrecorded(), resource, changes, &mut lowered).await {
             preview.notes.push(format!("the change may delete records: the present retention is unknown ({error})"));
         }
@@ -102,6 +107,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
 
     let mut deleted: BTreeMap<String, BTreeMap<i32, Range<Offset>>> = BTreeMap::new();
     let logs = read_logs(admin, &lowered, now_ms).await;
+    // Every topic has a partition 0, so one without it could not be described.
     for name in lowered.keys().filter(|name| !logs.contains_key(&TopicPartition::new(name.as_str(), 0))) {
         preview.notes.push(format!("the change may delete records: the partitions of {name} are unknown"));
     }
@@ -109,6 +115,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
     for (key, log) in logs {
         let name = key.topic.to_string();
         let limit_bytes = lowered.get(&name).and_then(|topic| topic.limits.bytes);
+        // The sum of the bytes starts at 0, and becomes `None` at the first partition whose size is unknown.
         let loss = preview.topics.entry(name.clone()).or_insert(Loss { bytes: Some(0), ..Loss::default() });
         match log.and_then(|log| Some((log.new_start(limit_bytes)?, log))) {
             Some((new_start, log)) => {
@@ -142,6 +149,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
 /// A note for each topic with a group that the caller cannot see. Apache Kafka does not report that.
 async fn hidden_groups(admin: &Admin, names: &[String]) -> Vec<String> {
     let mut usage = topics::reported(admin, names).await.unwrap_or_default();
+    // The brokers report a group without its name to a caller that may not describe it.
     let is_hidden_group = |dependent: &Dependent| dependent.kind == Dependent::GROUP && dependent.name.is_none();
     usage.topics.retain(|name, topic| names.contains(name) && topic.dependents.iter().any(is_hidden_group));
 
@@ -149,7 +157,8 @@ async fn hidden_groups(admin: &Admin, names: &[String]) -> Vec<String> {
     usage.topics.keys().map(note).collect()
 }
 
-/// A group has read nothing of a partition in which it has no offset.
+/// The number of deleted offsets from a group's own offsets on. A group has read nothing of a partition in which it has
+/// no offset.
 fn unread(deleted: &BTreeMap<i32, Range<Offset>>, offsets: &BTreeMap<i32, Option<Offset>>) -> i64 {
     let in_partition = |(partition, range): (&i32, &Range<Offset>)| {
         let next = offsets.get(partition).copied().flatten().unwrap_or(range.start);
@@ -159,6 +168,7 @@ fn unread(deleted: &BTreeMap<i32, Range<Offset>>, offsets: &BTreeMap<i32, Option
 }
 
 /// Adds the topics whose retention the changes of this resource lower.
+/// If a topic's configuration cannot be read, it continues with the others and returns the last such error.
 async fn find_lowered(
     admin: &Admin,
     resource: &ConfigResource,
@@ -175,10 +185,12 @@ async fn find_lowered(
         return Ok(());
     }
 
+    // Any topic may inherit a broker's setting.
     let topics: Vec<ConfigResource> = match level {
         ConfigSource::DynamicTopic => vec![resource.clone()],
         _ => admin.list_topics().await?.into_iter().map(|topic| ConfigResource::topic(topic.name)).collect(),
     };
+    // The synonyms show which value a topic inherits after a key is deleted.
     let options = DescribeConfigs { synonyms: true, ..DescribeConfigs::default() };
     let mut result = Ok(());
     for (topic, entries) in admin.describe_configs(topics, options).await {
@@ -200,6 +212,7 @@ async fn find_lowered(
     result
 }
 
+/// The change that affects this setting, by its topic key or its broker key, as the level requires.
 fn change_of<'a>(key: &Key, level: ConfigSource, changes: &'a [ConfigChange]) -> Option<&'a ConfigChange> {
     let name = if level == ConfigSource::DynamicTopic { key[0] } else { key[1] };
     changes.iter().find(|change| change.name == name)
@@ -207,8 +220,10 @@ fn change_of<'a>(key: &Key, level: ConfigSource, changes: &'a [ConfigChange]) ->
 
 /// The limits after the changes, if one of them is lower than before.
 fn lower_limits(entries: &[ConfigEntry], level: ConfigSource, changes: &[ConfigChange]) -> Option<Limits> {
+    // This gives the limits after a list of changes, or `None` if a value is no number.
     let limits = |changes: &[ConfigChange]| {
         let value = |key: &Key| value_after(entries, key, level, change_of(key, level, changes));
+        // Without the policy `delete`, retention does not apply. A negative limit means unlimited too.
         if value(&CLEANUP).split(',').all(|policy| policy.trim() != "delete") {
             return Some(Limits::default());
         }
@@ -224,8 +239,10 @@ fn lower_limits(entries: &[ConfigEntry], level: ConfigSource, changes: &[ConfigC
 
 /// A topic's value after a change at one level. The sources are numbered in the order of their precedence.
 fn value_after(entries: &[ConfigEntry], key: &Key, level: ConfigSource, change: Option<&ConfigChange>) -> String {
+    // `key` has the topic key, the broker key and the default.
     let Some(entry) = entries.iter().find(|entry| entry.name == key[0]) else { return key[2].to_owned() };
     let present = entry.value.clone().unwrap_or_default();
+    // A value from a source with higher precedence than the changed level stays in effect.
     let Some(change) = change.filter(|_| entry.source as i8 >= level as i8) else { return present };
 
     let given = change.value.clone().unwrap_or_default();
@@ -237,6 +254,7 @@ fn value_after(entries: &[ConfigEntry], key: &Key, level: ConfigSource, change: 
             Vec::from_iter(present.split(',').filter(is_kept)).join(",")
         }
         ConfigOperation::Delete => {
+            // The synonyms are listed by precedence, so the first from another level takes effect.
             let mut inherited = entry.synonyms.iter().filter(|synonym| synonym.source != level);
             let value = inherited.find_map(|entry| Some(in_base_unit(&entry.name, entry.value.as_deref()?)));
             value.unwrap_or_else(|| key[2].to_owned())
@@ -244,6 +262,7 @@ fn value_after(entries: &[ConfigEntry], key: &Key, level: ConfigSource, change: 
     }
 }
 
+/// Converts the value of a broker key in hours or minutes to milliseconds. Other values stay as they are.
 fn in_base_unit(key: &str, value: &str) -> String {
     let unit_ms = match key {
         "log.retention.hours" => 3_600_000,
@@ -265,7 +284,7 @@ struct Log {
 }
 
 impl Log {
-    /// `None` if that depends on an unknown size.
+    /// The log start offset after both new limits have been applied. `None` if that depends on an unknown size.
     fn new_start(self, limit_bytes: Option<i64>) -> Option<Offset> {
         let by_size = match limit_bytes.filter(|_| self.start < self.end) {
             Some(limit) => self.end.saturating_sub((limit as f64 / self.record_bytes?) as i64),
@@ -274,6 +293,7 @@ impl Log {
         Some(by_size.max(self.first_young).clamp(self.start, self.end))
     }
 
+    /// An estimate of the size of the records before `offset`. `None` if there are some, and their size is unknown.
     fn bytes_before(self, offset: Offset) -> Option<u64> {
         if offset == self.start {
             return Some(0);
@@ -299,6 +319,8 @@ async fn read_logs(
         }
     }
 
+    // This lists one kind of offset in all partitions that have a leader, except in topics for which `spec_of` gives
+    // `None`.
     let list = |spec_of: &dyn Fn(&Lowered) -> Option<OffsetSpec>| {
         let specs = leaders.keys().filter_map(|key| Some((key.clone(), spec_of(lowered.get(&*key.topic)?)?)));
         admin.list_offsets(Vec::from_iter(specs), IsolationLevel::ReadUncommitted)
@@ -319,10 +341,13 @@ async fn read_logs(
     let read = |key: &TopicPartition| {
         let start = starts.get(key)?.as_ref().ok()?.offset?;
         let end = ends.get(key)?.as_ref().ok()?.offset?.max(start);
+        // Without a record that young, all records expire. A topic without a time limit was not queried, and none
+        // expire.
         let first_young = match young.get(key) {
             Some(listed) => listed.as_ref().ok()?.offset.unwrap_or(end),
             None => start,
         };
+        // The size covers only the leader's disk, so the mean is taken over the local records.
         let local_start = local_starts.get(key).and_then(|start| start.as_ref().ok()?.offset).unwrap_or(start);
         let size = sizes.get(key).filter(|size| **size > 0 && local_start < end);
         Some(Log { start, end, first_young, record_bytes: size.map(|size| *size as f64 / (end - local_start) as f64) })
@@ -346,10 +371,10 @@ async fn read_sizes(admin: &Admin, leaders: &BTreeMap<TopicPartition, NodeId>) -
     };
 
     let mut sizes = BTreeMap::new();
-    let mut others = Vec::new();
+    let mut fallback_brokers = Vec::new();
     for (broker, response) in admin.describe_activity(&brokers, &request).await {
         if response.is_err() {
-            others.push(broker);
+            fallback_brokers.push(broker);
         }
         for topic in response.iter().flat_map(|response| &response.topics) {
             let led = topic.replicas.iter().filter(|replica| replica.is_leader);
@@ -357,8 +382,9 @@ async fn read_sizes(admin: &Admin, leaders: &BTreeMap<TopicPartition, NodeId>) -
         }
     }
 
+    // The brokers that have failed that request, such as those of Apache Kafka, are asked with DescribeLogDirs.
     let keys: Vec<TopicPartition> = leaders.keys().cloned().collect();
-    for (broker, directories) in admin.describe_log_dirs_of(others, Some(&keys)).await {
+    for (broker, directories) in admin.describe_log_dirs_of(fallback_brokers, Some(&keys)).await {
         let replicas = directories
             .into_iter()
             .flat_map(|directory| directory.into_values().flatten())

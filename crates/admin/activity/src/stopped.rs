@@ -7,11 +7,13 @@ use types::NodeId;
 use vltava_client::Admin;
 
 /// The fenced brokers. Apache Kafka before 4.0 does not list them. A recording client records any other failure.
+/// That is a client which collects what a command could not read, to show it with the result.
 async fn fenced(admin: &Admin) -> Vec<NodeId> {
     if admin.is_for_controllers() {
         return Vec::new();
     }
-    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+    let include_fenced = true;
+    let Ok(cluster) = admin.describe_cluster(include_fenced).await else { return Vec::new() };
     cluster.nodes.iter().filter(|node| node.is_fenced).map(|node| node.node.id).collect()
 }
 
@@ -29,6 +31,7 @@ pub async fn note_coordinators(admin: &Admin, topic: &str, items: &str) {
 
     // Most callers may not describe an internal topic. The note then says "may".
     let described = admin.unrecorded().describe_topics([topic]).await.remove(topic);
+    // No coordinator is missing if all partitions have leaders, or if the topic does not exist yet.
     let sentence = match described {
         Some(Ok(description)) if description.partitions.iter().all(|partition| partition.leader.is_some()) => return,
         Some(Err(error)) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return,

@@ -1,4 +1,7 @@
 //! The writers, readers, rates and growth of topics, from all brokers.
+//!
+//! A *dependent* needs a topic even while it has no traffic, as a group, a connector or a mirror does. It is *idle* if
+//! it is a group without members, and has no name if the caller may not describe it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +98,8 @@ impl TopicUsage {
     /// Whether the topic was used from this time on. Every command and page takes its verdict from here.
     pub fn use_since(&self, start_ms: TimestampMs) -> Use {
         let knows_whole_time = self.known_since_ms <= start_ms;
-        // A group without members may have read the topic before the brokers' history starts.
+        // A group without members may have read the topic before the brokers' history starts. So it counts as a use if
+        // that history does not cover the whole time.
         let counts_idle = self.observed_since_ms.unwrap_or(self.known_since_ms) > start_ms;
         let mut dependents = self.dependents.iter().filter(|dependent| !dependent.is_idle() || counts_idle).peekable();
         let has_dependents = dependents.peek().is_some();
@@ -157,6 +161,8 @@ impl TopicUsage {
         format!("{verdict}: {}", self.summary(now_ms))
     }
 
+    /// The clause about writes or about reads, which `time` selects: when the last one was, and who has made such
+    /// requests.
     fn direction(
         &self,
         [verb, noun]: [&str; 2],
@@ -182,6 +188,8 @@ impl TopicUsage {
         text
     }
 
+    /// Adds one broker's report. `known_since_ms` becomes the earliest time at which a broker had the topic, until
+    /// `combine` limits it.
     fn add(&mut self, part: TopicUse) {
         self.last.add(part.last);
         self.known_since_ms = self.known_since_ms.min(part.first_seen_ms);
@@ -214,6 +222,7 @@ impl Doubt {
     }
 }
 
+/// A clause that says how the dependent needs the topic.
 fn dependent_line(dependent: &Dependent) -> String {
     let Dependent { kind, name, members } = dependent;
     let subject = match name {
@@ -258,6 +267,7 @@ pub async fn before_loss(admin: &Admin, topics: &[String]) -> Usage {
     usage
 }
 
+/// Unless the brokers have listed all dependents, finds the topics' groups with Kafka's own requests.
 async fn add_missing_groups(admin: &Admin, topics: &[String], usage: &mut Usage) {
     if usage.has_dependents {
         return;
@@ -274,13 +284,15 @@ async fn add_missing_groups(admin: &Admin, topics: &[String], usage: &mut Usage)
 }
 
 impl Usage {
+    /// The topic's entry. One that no broker has reported gets an entry whose use is unknown.
     fn topic_or_unknown(&mut self, name: &str) -> &mut TopicUsage {
         let unknown = TopicUsage { known_since_ms: self.now_ms, lacks_dependents: true, ..TopicUsage::default() };
         self.topics.entry(name.to_owned()).or_insert(unknown)
     }
 }
 
-/// Several brokers report the same dependent.
+/// Removes duplicates, because several brokers report the same dependent, and puts the idle ones last. Of duplicates,
+/// the one with the most members stays.
 fn order(dependents: &mut Vec<Dependent>) {
     dependents.shared_sort_by(|a, b| (&a.kind, &a.name, b.members).cmp(&(&b.kind, &b.name, a.members)));
     dependents.dedup_by(|next, kept| next.kind == kept.kind && next.name == kept.name);
@@ -313,17 +325,22 @@ pub fn combine(reports: &mut Reports) -> Usage {
             .notes
             .push("other users' clients are hidden, because listing them needs Describe on the cluster".to_owned());
     }
+
     let is_complete = reports.silent.is_empty();
-    // The others may not have noticed a silent broker yet.
+    // `since` is the time from which the reports cover all uses, with the reason why they cover no earlier ones. With a
+    // broker that has not reported, it is now, because the others may not have noticed its absence yet.
     let silent = reports.silent.keys().next().map(|id| (usage.now_ms, Cause::Absent(*id)));
     let since = silent.or_else(|| known_since(&parts)).unwrap_or((usage.now_ms, Cause::Start));
     let crashes = Crashes::of(&parts);
+    // If the brokers' sums of leader epochs differ, a partition with dependents has moved between two reports, and
+    // neither broker may have searched it.
     let views = BTreeSet::from_iter(parts.values().map(|part| part.leader_epochs));
     usage.has_dependents = is_complete && views.len() == 1 && parts.values().all(|part| part.has_dependents);
     let lacks_dependents = !usage.has_dependents;
     let has_untracked_connectors = has_untracked_connectors(&parts);
 
     for part in parts.into_values().flat_map(|part| part.topics) {
+        // These are the neutral values for `add`. The growth is unknown unless every broker has reported.
         let empty = || TopicUsage {
             known_since_ms: TimestampMs::MAX,
             lacks_dependents,
@@ -333,7 +350,10 @@ pub fn combine(reports: &mut Reports) -> Usage {
         };
         usage.topics.entry(part.topic.clone()).or_insert_with(empty).add(part);
     }
+
     for (name, topic) in &mut usage.topics {
+        // A crash may have lost the last uses of this topic before it, so complete knowledge starts only after the
+        // crash. At this point, `topic.known_since_ms` is still the time at which a broker first had the topic.
         let (since_ms, cause) = crashes.limit(name, since);
         let observed_since_ms = topic.known_since_ms.max(since.0);
         topic.cause = cause;
@@ -346,7 +366,8 @@ pub fn combine(reports: &mut Reports) -> Usage {
     usage
 }
 
-/// The partitions of one status topic have different leaders.
+/// Whether a connector may use topics that its configuration does not name, while a Connect cluster has recorded no
+/// topics in its status topic. The partitions of one status topic have different leaders, so their reports are merged.
 fn has_untracked_connectors(parts: &BTreeMap<NodeId, UsageReport>) -> bool {
     let mut is_tracked: BTreeMap<&str, bool> = BTreeMap::new();
     for (id, has_topics) in parts.values().flat_map(|part| &part.status_topics) {

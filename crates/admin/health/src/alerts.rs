@@ -1,6 +1,8 @@
 //! What the brokers report about themselves. Apache Kafka reports nothing.
 //!
 //! Brokers of version 0.1.0 know no conditions. They send the problems of their logs as alerts, which this file converts.
+//!
+//! A *condition* is a problem that a node or a service raises about itself. A *finding* is a line of a health report.
 
 use conditions::{Listing, Subject, Unlisted, table};
 use types::NodeId;
@@ -23,6 +25,7 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId], style: Style) -> Vec
 /// Makes a request include the conditions, the alerts, and the [unfit nodes](crate::fitness::unfit). The broker examines
 /// its logs before it responds.
 pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
+    // The default subject is a filter that matches every condition.
     let mut request = crate::conditions::request(crate::fitness::request(request), &Subject::default());
     request.include_status = true;
     request.set_wants_log_alerts(true);
@@ -36,6 +39,7 @@ pub fn findings<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivit
     crate::conditions::findings(crate::conditions::union(listings))
 }
 
+/// The conditions that correspond to the alerts of a broker of version 0.1.0.
 fn converted(broker: NodeId, response: &DescribeActivityResponse) -> Listing {
     let alerts = response.status.log_alerts().unwrap_or_default();
     let mut listing = Listing::default();
@@ -45,21 +49,28 @@ fn converted(broker: NodeId, response: &DescribeActivityResponse) -> Listing {
     listing
 }
 
+/// Adds a condition for each partition that the alert names, or a single one if the alert is not about partitions.
 fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
-    let count = usize::try_from(alert.count).unwrap_or(0).saturating_sub(alert.partitions.len());
-    if count > 0 {
-        listing.unlisted.push(Unlisted { name: alert.kind.to_string(), count });
+    // `alert.count` covers all affected partitions, of which the alert names only some.
+    let unlisted_count = usize::try_from(alert.count).unwrap_or(0).saturating_sub(alert.partitions.len());
+    if unlisted_count > 0 {
+        listing.unlisted.push(Unlisted { name: alert.kind.to_string(), count: unlisted_count });
     }
+    // The table has all kinds of conditions that this version knows. Other alerts are dropped.
     let Some(kind) = table::kind(&alert.kind) else { return };
     let cause = alert.cause().unwrap_or(kind.usual_cause);
     let mut general = kind.because(cause);
+    // A negative id names no node.
     general.subject.node = Some(alert.broker_id).filter(|id| *id >= 0);
     let named = alert
         .partitions
         .iter()
         .map(|partition| general.clone().partition(&partition.topic, partition.partition_index).path(&partition.path));
     let all = named.chain((alert.count == 0).then(|| general.clone()));
-    listing.conditions.extend(all.map(|condition| condition.describe(&format!("broker {broker}"), Some(broker), 0)));
+    let unknown_since_ms = 0;
+    listing
+        .conditions
+        .extend(all.map(|condition| condition.describe(&format!("broker {broker}"), Some(broker), unknown_since_ms)));
 }
 
 #[cfg(test)]

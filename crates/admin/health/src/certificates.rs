@@ -1,5 +1,8 @@
 //! Raises the conditions about the TLS files of a process: the certificates that its HTTPS listeners and its clients
 //! present, and its revocation lists. A node's survey covers its Kafka listeners.
+//!
+//! A *condition* is a problem that a process raises about itself, and that `vltava cluster health` shows. The *survey*
+//! is a node's own periodic check for conditions.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -19,17 +22,18 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub async fn watch(raiser: Raiser, reporter: String, is_covered: impl Fn(&Expiry) -> bool) {
     let clock = Clock::system();
     loop {
-        let now = clock.now_ms() / 1000;
+        let now_seconds = clock.now_ms() / 1000;
         let mut certificates = tls::presented_certificates();
-        certificates.retain(|expiry| expiry.warning(now).is_some() && !is_covered(expiry));
+        certificates.retain(|expiry| expiry.warning(now_seconds).is_some() && !is_covered(expiry));
         // Two files with the same name share a condition. It is about the last one here, which expires first.
         certificates.shared_sort_by_key(|expiry| Reverse(expiry.end));
 
         let mut found: Vec<Condition> =
-            certificates.iter().filter_map(|expiry| expiring(expiry, &reporter, now)).collect();
-        for list in tls::stale_lists(now) {
+            certificates.iter().filter_map(|expiry| expiring(expiry, &reporter, now_seconds)).collect();
+        for list in tls::stale_lists(now_seconds) {
             found.push(REVOCATION_LIST_STALE.because(list.cause).key(file_name(&list.location)));
         }
+        // This replaces the previous round's conditions, so those whose cause is gone end.
         raiser.set(found);
         tokio::time::sleep(INTERVAL).await;
     }
@@ -38,6 +42,7 @@ pub async fn watch(raiser: Raiser, reporter: String, is_covered: impl Fn(&Expiry
 /// Logs the conditions of a process that has no node. With `cluster`, it also reports them to a broker.
 pub async fn watch_own_process(reporter: String, cluster: Option<(ClientConfig, Owner)>) {
     let conditions = Conditions::new(&reporter, Clock::system(), Random::system());
+    // Without a node, nothing else covers any certificate.
     let watching = watch(conditions.raiser(), reporter, |_| false);
     let reporting = async {
         let Some((client, owner)) = cluster else { return };
@@ -49,9 +54,10 @@ pub async fn watch_own_process(reporter: String, cluster: Option<(ClientConfig, 
     tokio::join!(watching, reporting);
 }
 
+/// The condition for a certificate that has expired or does so within 30 days. `now` is in seconds since 1970.
 fn expiring(expiry: &Expiry, reporter: &str, now: i64) -> Option<Condition> {
     let end = expiry.warning(now)?;
-    // Without the name of the process, all report one problem.
+    // A CA's certificate is described without the name of the process, so that all processes report one problem.
     let of_ca = expiry.issuer.as_ref().map(|name| format!("the certificate of the CA {name}"));
     let certificate = of_ca.unwrap_or_else(|| format!("a certificate of {reporter}"));
     let cause = format!(
@@ -62,7 +68,7 @@ fn expiring(expiry: &Expiry, reporter: &str, now: i64) -> Option<Condition> {
     Some(condition.with("certificate", certificate).with("end", end))
 }
 
-/// More callers see a condition's key than its cause, which has the whole path.
+/// The key of a condition omits the directory, because more callers see the key than the cause with the whole path.
 fn file_name(location: &str) -> &str {
     Path::new(location).file_name().and_then(|name| name.to_str()).unwrap_or(location)
 }

@@ -1,4 +1,7 @@
 //! What is wrong with a cluster, why, and what to do.
+//!
+//! An *unfit* node has reported that it cannot work, as with a hung or full disk, and gives up its work once the
+//! problem is confirmed. A *condition* is a problem that a node raises about itself.
 
 use std::collections::BTreeSet;
 
@@ -22,15 +25,19 @@ const FULL_DISK_BYTES: u64 = 1 << 30;
 
 /// Reads the whole cluster and runs all checks. Returns also what was read.
 pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snapshot), ReadError> {
+    // `voters` is the finding `no-quorum` if the quorum does not respond. Listing reassignments needs an active
+    // controller, so they are left out then.
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let mut snapshot = Snapshot::read(admin, parts, style).await?;
 
     let alive = snapshot.alive();
+    // `cut_off` has the fenced brokers that still run, and do not know that they are fenced.
     let (mut alerts, cut_off) =
         tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
+    // The controller avoids these brokers as leaders, so the check of preferred leaders must not recommend them.
     let unreached = alerts.iter().filter(|alert| alert.check == LEADER_UNREACHABLE.name);
     snapshot.avoided = unreached.flat_map(|alert| alert.nodes.iter().copied()).collect();
 
@@ -44,7 +51,7 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
 
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
     let mut all = crate::conditions::without_duplicates(all);
-    // No election is possible without a quorum.
+    // No election is possible without a quorum, so the advice to elect the preferred leaders is dropped.
     all.retain(|finding| snapshot.voters.is_some() || finding.check != "not-preferred-leader");
     debug_assert!(
         all.iter().all(|finding| conditions::table::kind(finding.check).is_some()),
@@ -56,12 +63,13 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
         cut_off::explain(&cut_off, finding);
     }
 
-    // An unfit node is the cause of the other findings, such as a voter that is behind.
+    // An unfit node is the cause of the other findings, such as a voter that is behind, so its findings come first.
     all.shared_sort_by_key(|finding| !Cause::ALL.iter().any(|cause| cause.name() == finding.check));
     Ok((all, snapshot))
 }
 
-/// An unfit node affects clients as long as it leads partitions. The snapshot must have all topics.
+/// Sets the client impact in a finding about one unfit node, which affects clients as long as it leads partitions. The
+/// snapshot must have all topics.
 fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     let causes = [Cause::HungDisk, Cause::FullDisk, Cause::StaleMetadata];
     let [id] = finding.nodes[..] else { return };
@@ -70,6 +78,7 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     else {
         return;
     };
+    // A problem that is not confirmed is one from which the node is recovering.
     let Some(problem) = problems.iter().find(|problem| is_confirmed(problem)) else {
         finding.clients = ClientImpact::Unaffected;
         return;
@@ -83,6 +92,7 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     };
     if !leads {
         // A node that applies no metadata does not learn that its leaderships have moved.
+        // `stops_node` is true for the causes that stop all of its replicas, such as a hung disk.
         finding.clients = if problem.cause.stops_node() { cut_off::STALE_LEADER } else { ClientImpact::Unaffected };
     } else if broker.directories.len() <= 1 {
         // With several log directories, the partitions that it leads may be on the others.
@@ -102,6 +112,7 @@ pub fn too_few_brokers(snapshot: &Snapshot, expected: usize) -> Option<Finding> 
     (running.len() < expected).then(|| finding.nodes(down))
 }
 
+/// The findings that follow from the snapshot alone, the faults first.
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let checks = [no_redundancy, shared_racks, displaced_leaders, reassignments];
     let warnings = checks.iter().filter_map(|check| check(snapshot)).chain(snapshot.incompleteness(Severity::Warning));
@@ -111,6 +122,7 @@ fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
 /// The partitions whose ISR has its minimum only with followers that have a full disk. Such a follower rejoins whenever
 /// it has the last record, so the ISR looks large enough most of the time.
 fn blocked_by_full_followers(snapshot: &Snapshot) -> Option<Finding> {
+    // The directory id is zero if the full directory has all of the node's replicas.
     let has_only_full_disk = |problem: &Problem| {
         problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed && problem.directory == types::Uuid::ZERO
     };
@@ -122,6 +134,7 @@ fn blocked_by_full_followers(snapshot: &Snapshot) -> Option<Finding> {
     };
     let blocked = || snapshot.partitions.iter().filter(is_blocked);
     let full: BTreeSet<NodeId> = blocked().flat_map(|partition| &partition.replicas).copied().filter(is_full).collect();
+    // `affecting` gives no finding if there are no such partitions.
     Finding::error("under-min-isr", "partitions need a replica on a full disk, so acks=all writes wait or fail")
         .cause("without those replicas, the ISR is smaller than min.insync.replicas")
         .remedy("free disk space on these brokers")
@@ -132,6 +145,7 @@ fn blocked_by_full_followers(snapshot: &Snapshot) -> Option<Finding> {
 /// Brokers, disks and replicas that do not work. The snapshot may omit the topics whose replicas are all in sync.
 pub fn faults(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let mut found: Vec<Finding> = crate::fitness::findings(&snapshot.unfit, Severity::Error).collect();
+    // A broker that cannot replicate has a finding above, which names the cause.
     let unexplained = snapshot.brokers.keys().filter(|id| !snapshot.cannot_replicate(**id));
     found.extend(unexplained.filter_map(|id| stopped_broker(snapshot, *id)));
     for (id, broker) in &snapshot.brokers {
@@ -149,6 +163,8 @@ pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = voter_findings(voters);
     for finding in &mut findings {
         let [id] = finding.nodes[..] else { continue };
+        // A replaced voter runs with a new disk. Its remedy names the usual configuration file, which gives way to the
+        // node's own.
         if voters.replaced().contains(&id) {
             finding.remedy = finding.remedy.replace(remedies::NODE_FILE, &remedies::node_file(snapshot, id));
         } else if !snapshot.brokers.contains_key(&id) {
@@ -181,6 +197,8 @@ fn lagging_voters(voters: &Voters, behind: Vec<NodeId>) -> Option<Finding> {
     (!behind.is_empty()).then(|| finding.nodes(behind))
 }
 
+/// The finding for a broker that does not run or cannot be reached. One that is down is only a warning if it has no
+/// replica.
 fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
     let cause = match &snapshot.brokers.get(&id)?.liveness {
         Liveness::Alive => return None,
@@ -198,6 +216,7 @@ fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
     Some(finding.cause(cause).remedy(remedies::stopped_broker(snapshot, id)).nodes([id]))
 }
 
+/// The finding for a log directory that is offline, full or nearly full.
 fn disk(
     snapshot: &Snapshot,
     id: NodeId,
@@ -215,7 +234,9 @@ fn disk(
     let free = directory.usable_bytes?;
     let total = directory.total_bytes?;
     let disk_use = snapshot.disk_use(id, path);
+    // The broker can free this space by itself, so it counts as free.
     let evictable = disk_use.map_or(0, |disk| disk.evictable_bytes());
+    // The quotient is the free space in percent.
     let (severity, check, state) = match free.saturating_add(evictable).checked_div(total / 100)? {
         ..FULL_DISK_PERCENT if free < FULL_DISK_BYTES => (Severity::Error, "disk-full", "full"),
         ..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
@@ -241,6 +262,8 @@ fn missing(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
     partition.origin().into_iter().filter(|id| !partition.isr.contains(id))
 }
 
+/// The partition's worst state, or `None` if it is healthy. `origin` has its replicas without those that a reassignment
+/// adds. `canary::planted` is a deliberate bug that only tests turn on.
 fn damage(partition: &Partition) -> Option<Damage> {
     if partition.leader.is_none() {
         Some(Damage::Offline)
@@ -253,6 +276,7 @@ fn damage(partition: &Partition) -> Option<Damage> {
     }
 }
 
+/// One finding for each kind of damage, with its partitions and the brokers that they wait for.
 fn replication(snapshot: &Snapshot) -> Vec<Finding> {
     let kinds = [
         (Damage::Offline, "offline", "partitions have no leader and cannot be read or written"),
@@ -261,6 +285,7 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
     ];
     let findings = kinds.into_iter().filter_map(|(kind, check, problem)| {
         let affected = || snapshot.partitions.iter().filter(move |partition| damage(partition) == Some(kind));
+        // Any replica of an offline partition may be the one that it needs, also one in its ISR.
         let absent: BTreeSet<NodeId> = match kind {
             Damage::Offline => affected().flat_map(Partition::origin).collect(),
             _ => affected().flat_map(missing).collect(),
@@ -272,6 +297,7 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
     findings.collect()
 }
 
+/// The cause and the remedy for partitions with this damage, which lack the replicas on the `absent` brokers.
 fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId>) -> (String, String) {
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
     if damage == Damage::Offline && !running.is_empty() {
@@ -279,6 +305,7 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
             partition.leader.is_none() && partition.replicas.iter().any(|id| snapshot.is_alive(*id))
         };
         let (cause, mut remedy) = explain_waiting_election(&running, &down, &snapshot.select(can_elect));
+        // If no running broker has the log, even an unclean election fails, and the partition can only start empty.
         if let Some(commands) = remedies::empty_start(snapshot, |partition| {
             can_elect(partition) && remedies::lacks_log(snapshot, partition)
         }) {
@@ -289,6 +316,7 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
 
     let mut causes = Vec::new();
     let mut remedies = Vec::new();
+    // An unfit broker is named only as that, whether it runs or not.
     let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
     let [running, down] =
         [running, down].map(|ids| ids.into_iter().filter(|id| !unfit.contains(id)).collect::<Vec<_>>());
@@ -311,6 +339,8 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
 }
 
 /// Why the controller elects none of the replicas that run.
+/// Returns the cause and the remedy. With no broker down, the awaited replica is one that its running broker cannot
+/// use.
 fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[TopicPartition]) -> (String, String) {
     let (awaited, remedy) = match down {
         [] => (
@@ -335,8 +365,10 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
 
 /// Partitions that are interrupted by every restart of one of their brokers.
 pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
+    // A cluster of one broker cannot have redundancy, so it gets no warning.
     let is_affected = |partition: &Partition| snapshot.brokers.len() > 1 && partition.needs_every_replica();
     let mut affected: Vec<&Partition> = snapshot.partitions.iter().filter(|partition| is_affected(partition)).collect();
+    // The remedy takes its example from the first partitions, so internal topics come last.
     affected.shared_sort_by_key(|partition| partition.key.topic.starts_with('_'));
     Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
         .cause("their replication factor is not greater than min.insync.replicas")
@@ -344,19 +376,22 @@ pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
         .affecting(snapshot.select(is_affected))
 }
 
+/// Partitions whose replicas, after any reassignment, could be in more racks. It is skipped if a running broker has no
+/// rack.
 fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
     let racks_of = |ids: &[NodeId]| {
         let racks: Option<BTreeSet<&String>> = ids.iter().map(|id| snapshot.brokers.get(id)?.rack.as_ref()).collect();
         racks.map(|racks| racks.len())
     };
-    let all = racks_of(&snapshot.alive())?;
-    let is_crowded = |ids: Vec<NodeId>| racks_of(&ids).is_some_and(|racks| racks < all.min(ids.len()));
+    let rack_count = racks_of(&snapshot.alive())?;
+    let is_crowded = |ids: Vec<NodeId>| racks_of(&ids).is_some_and(|racks| racks < rack_count.min(ids.len()));
     Finding::warning("shared-rack", "partitions use fewer racks than they could")
         .cause("several of their replicas are in one rack, and another rack has none")
         .remedy(remedies::rebalance(snapshot))
         .affecting(snapshot.select(|partition| is_crowded(partition.target())))
 }
 
+/// Partitions whose preferred leader is in sync and able to lead, but does not.
 fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
     let may_lead = |id: &NodeId| !snapshot.unfit.contains_key(id) && !snapshot.avoided.contains(id);
     let is_displaced = |partition: &Partition| {
@@ -370,6 +405,8 @@ fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
         .cause("a restart or a reassignment has left them with another leader")
         .affecting(snapshot.select(is_displaced))?;
 
+    // An election in all partitions would fail in those whose preferred leader cannot lead. If there are such, the
+    // remedy names the displaced ones.
     let would_fail =
         |partition: &Partition| partition.leader != partition.replicas.first().copied() && !is_displaced(partition);
     let only = snapshot.partitions.iter().any(would_fail).then_some(&finding.partitions[..]);
@@ -377,6 +414,7 @@ fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
     Some(finding.remedy(remedy))
 }
 
+/// The warning about reassignments in progress. Without any, it warns of throttles that one has left behind.
 fn reassignments(snapshot: &Snapshot) -> Option<Finding> {
     let moving = Finding::warning("reassigning", "reassignments are in progress")
         .cause("a rebalance, a drain or another tool has started them")

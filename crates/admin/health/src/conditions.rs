@@ -1,4 +1,7 @@
 //! Reads the conditions from the brokers, turns them into findings, and reports a service's conditions to a broker.
+//!
+//! A *condition* is a problem that a node or a service raises about itself. A *finding* is a line of a health report,
+//! and comes from conditions or from a check that the client makes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,7 +46,8 @@ pub fn disks<'r>(
     responses.filter_map(|(id, response)| Some((id, listing(response)?.disks))).collect()
 }
 
-/// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them.
+/// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them, so
+/// duplicates are removed. `unlisted` counts the conditions that the brokers have left out of their listings.
 pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
     let mut conditions = Vec::new();
     let mut unlisted = BTreeMap::<String, usize>::new();
@@ -86,19 +90,24 @@ pub async fn read(admin: &Admin, filter: &Subject) -> Vec<Active> {
 }
 
 async fn brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
-    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect())
+    let include_fenced = false;
+    Ok(admin.describe_cluster(include_fenced).await?.nodes.iter().map(|node| node.node.id).collect())
 }
 
 /// Removes what two sources report twice. A check that has the same name and nodes as a condition gets its start time.
 pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
     let (mut checks, raised): (Vec<Finding>, Vec<Finding>) =
         findings.into_iter().partition(|finding| finding.conditions.is_empty());
-    let count = checks.len();
+    // Conditions are appended to `checks` below, and must not be merged with each other.
+    let check_count = checks.len();
     let has_no_quorum = checks.iter().any(|check| check.check == table::cluster::NO_QUORUM.name);
     for finding in raised {
-        match checks[..count].iter_mut().find(|check| check.check == finding.check && check.nodes == finding.nodes) {
+        match checks[..check_count]
+            .iter_mut()
+            .find(|check| check.check == finding.check && check.nodes == finding.nodes)
+        {
             Some(check) => {
-                // Only the node knows the path of its configuration file.
+                // Only the node knows the path of its configuration file, so its own remedy is the better one.
                 if check.check == table::nodes::DENIED_STORE.name {
                     check.remedy = finding.remedy;
                 } else if check.check == table::nodes::FULL_DISK.name {
@@ -108,10 +117,12 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
                 }
                 check.conditions.extend(finding.conditions);
             }
+            // The lost quorum explains why a broker's requests to the controller fail.
             None if has_no_quorum && finding.check == table::nodes::CONTROLLER_FAILING.name => {}
             None => checks.push(finding),
         }
     }
+    // The sort is stable, and only moves the store's causes to the front.
     checks.shared_sort_by_key(|check| !STORE_CAUSES.contains(&check.check));
     checks
 }
@@ -120,6 +131,8 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
 /// is nothing to report.
 pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
     let admin = admin.within(TIMEOUT);
+    // This is the broker that has the last report, if that had conditions. It needs an empty report when they have
+    // ended.
     let mut informed: Option<NodeId> = None;
     let mut has_warned = false;
     loop {
@@ -132,7 +145,7 @@ pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
         }
         match send(&admin, report, informed.take()).await {
             Ok(broker) => informed = (!is_empty).then_some(broker),
-            // Apache Kafka keeps no conditions, and the service reports an unreachable cluster in its own log.
+            // Neither needs a warning: Apache Kafka keeps no conditions, and the service logs an unreachable cluster.
             Err(error) if error.code().is_none_or(|code| code == ErrorCode::UnsupportedVersion) => {}
             Err(_) if has_warned => {}
             Err(error) => {
@@ -143,7 +156,8 @@ pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
     }
 }
 
-/// Returns the broker that has the report. The last one comes first, so that no other keeps an outdated report.
+/// Returns the broker that has the report. `last`, which has the previous one, is tried first, so that it keeps no
+/// outdated report.
 async fn send(admin: &Admin, report: Report, last: Option<NodeId>) -> Result<NodeId, AdminError> {
     let mut request = DescribeActivityRequest::default();
     request.set_conditions_report(encode(report));

@@ -26,13 +26,14 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
         return Vec::new();
     }
     // Apache Kafka before 4.0 does not list fenced brokers. The client records any other failure for the report.
-    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+    let include_fenced = true;
+    let Ok(cluster) = admin.describe_cluster(include_fenced).await else { return Vec::new() };
 
     let mut probes = tokio::task::JoinSet::new();
     for node in cluster.nodes.into_iter().map(|described| described.node).filter(|node| is_fenced(&node.id)) {
         let admin = admin.within(TIMEOUT);
         probes.spawn(async move {
-            // A broker that this client cannot reach holds no client like it.
+            // A broker that this client cannot reach is ignored: it cannot keep consumers on the same network either.
             let listed = admin.nodes_listed_by(&node).await.ok()?;
             listed.iter().any(|other| other.id == node.id).then_some(node.id)
         });
@@ -43,7 +44,7 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
     }
 
     // A broker that has returned since the snapshot lists itself too, so it must still be fenced after its response.
-    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+    let Ok(cluster) = admin.describe_cluster(include_fenced).await else { return Vec::new() };
     listing_themselves.retain(|id| cluster.nodes.iter().any(|node| node.node.id == *id && node.is_fenced));
     listing_themselves
 }

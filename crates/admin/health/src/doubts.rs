@@ -42,7 +42,10 @@ pub fn setting(key: &str, typed: &str) -> Option<String> {
 
     let number = typed.parse::<i64>().ok().filter(|number| *number >= 0)?;
     if LONG_DURATIONS.contains(&key) {
+        // A multiple of 86,400 was probably meant as days in seconds, unless it is also a whole number of minutes in
+        // milliseconds, or at least a day in milliseconds.
         let is_days_in_seconds = number % DAY_SECONDS == 0 && number % MINUTE_MS != 0 && number < DAY_SECONDS * 1_000;
+        // The keys with `delete` are about tombstones, so 0 deletes no records there.
         let advice = if number == 0 && key.ends_with("retention.ms") && !key.contains("delete") {
             "it deletes records at once, and -1 keeps them forever".to_owned()
         } else if number < MINUTE_MS || is_days_in_seconds {
@@ -53,6 +56,7 @@ pub fn setting(key: &str, typed: &str) -> Option<String> {
         return Some(format!("{key}={number} is in milliseconds: {advice}"));
     }
 
+    // Any other key is doubted only if it is a size below its usual minimum.
     SIZES.iter().find(|(name, least)| *name == key && number < *least)?;
     Some(format!("{key}={number} is in bytes, which is very little; add a unit, as in 10MiB"))
 }
@@ -87,6 +91,7 @@ pub fn is_in_future(time_ms: i64, now_ms: i64) -> bool {
 
 /// The doubt about a time, which was typed as `typed`.
 pub fn time(typed: &str, time_ms: i64, now_ms: i64) -> Option<String> {
+    // These numbers look like seconds since 1970 (the years 1973 to 2286), or like a date such as 20260131.
     const SECONDS: std::ops::Range<i64> = 100_000_000..10_000_000_000;
     const DATES_WITHOUT_DASHES: std::ops::Range<i64> = 19_700_101..21_000_101;
     let typed = typed.trim();
@@ -99,6 +104,7 @@ pub fn time(typed: &str, time_ms: i64, now_ms: i64) -> Option<String> {
         return None;
     }
 
+    // Only the part after the date is searched for a zone, because the date has hyphens of its own.
     let clock = typed.get("2026-01-31".len()..).unwrap_or_default();
     let has_zone = clock.contains(['Z', 'z', '+', '-', '[']);
     let cause = if is_number {

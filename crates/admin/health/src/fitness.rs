@@ -21,6 +21,7 @@ pub(crate) fn request(mut request: DescribeActivityRequest) -> DescribeActivityR
 }
 
 /// The unfit nodes in the brokers' responses. A broker's report about itself is the latest.
+/// So it replaces what other brokers say of that node. Problems that are only suspected are left out.
 pub fn unfit<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> Unfit {
     let mut unfit = Unfit::new();
     for (broker, response) in responses {
@@ -46,6 +47,7 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
             other => other.remedy().to_owned(),
         };
         let mut remedy = format!("{remedy}; the node then returns by itself");
+        // Its remedy can include a restart, so it gets the warning to check before a stop.
         if problem.cause == Cause::StaleMetadata {
             remedy += &format!("; {}", before_stop(id));
         }

@@ -39,6 +39,7 @@ pub struct Lag {
 
 impl Lag {
     /// `log` reaches from the log start offset to the high watermark. `None` if the partition does not count.
+    /// That is the case if it has neither a committed offset nor an owner.
     pub fn new(committed: Option<Offset>, is_assigned: bool, log: Range<Offset>) -> Option<Lag> {
         let from = committed.or(is_assigned.then_some(log.start))?.max(log.start);
         let unlimited = Lag { records: i64::MAX, ms: None, is_estimate: false, from, end: log.end };
@@ -74,6 +75,7 @@ struct Unread {
 
 /// Finds the oldest unread records, at most `max_searches`. Each group gets an equal part of those, for its partitions
 /// with the largest lag. The number of requests does not depend on the number of groups.
+/// It fills in the lags. `Denied` means that a topic could not be read, and the lags in the others are still filled in.
 pub async fn measure(
     admin: &Admin,
     groups: Vec<Lags<'_>>,
@@ -81,6 +83,7 @@ pub async fn measure(
     now_ms: TimestampMs,
 ) -> Result<(), Denied> {
     let mut searches = plan(&groups, max_searches);
+    // The searches that the brokers have not done, as with Apache Kafka, fetch the records instead.
     let mut known = query_brokers(admin, &mut searches).await;
     let [first, second, third] = searches;
     let results = tokio::join!(search(admin, first), search(admin, second), search(admin, third));
@@ -107,7 +110,8 @@ async fn query_brokers(
 ) -> BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> {
     let wanted = Vec::from_iter(searches.iter().flatten().map(|(key, offsets)| (key.clone(), offsets.start)));
     let mut known: BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> = BTreeMap::new();
-    for (index, backlog) in brokers::backlogs(admin, &wanted, 0).await {
+    let no_gap_search = 0;
+    for (index, backlog) in brokers::backlogs(admin, &wanted, no_gap_search).await {
         let (key, from) = wanted[index].clone();
         known.entry(key).or_default().insert(from, Unread { offset: backlog.unread, timestamp_ms: backlog.since_ms });
     }
@@ -122,6 +126,7 @@ async fn query_brokers(
 fn plan(groups: &[Lags<'_>], max_searches: usize) -> [BTreeMap<TopicPartition, Range<Offset>>; SEARCHES_PER_PARTITION] {
     let behind_groups = groups.iter().filter(|lags| lags.iter().any(|(_, lag)| lag.records > 0)).count();
     let per_group = max_searches.div_ceil(behind_groups.max(1));
+    // For each partition, this has the offsets from which groups have not read, and the log's end.
     let mut wanted: BTreeMap<&TopicPartition, (BTreeSet<Offset>, Offset)> = BTreeMap::new();
     for lags in groups {
         let mut behind: Vec<_> = lags.iter().filter(|(_, lag)| lag.records > 0).collect();
@@ -134,6 +139,7 @@ fn plan(groups: &[Lags<'_>], max_searches: usize) -> [BTreeMap<TopicPartition, R
     let mut searches: [BTreeMap<TopicPartition, Range<Offset>>; SEARCHES_PER_PARTITION] = Default::default();
     for (partition, (offsets, end)) in wanted {
         let offsets = Vec::from_iter(offsets);
+        // The searches start at the lowest, the middle and the highest offset. The set drops repeated ones.
         let spread = |search: usize| offsets[search * (offsets.len() - 1) / (SEARCHES_PER_PARTITION - 1)];
         let chosen: BTreeSet<Offset> = (0..SEARCHES_PER_PARTITION).map(spread).collect();
         for (search, offset) in searches.iter_mut().zip(chosen) {
@@ -144,9 +150,12 @@ fn plan(groups: &[Lags<'_>], max_searches: usize) -> [BTreeMap<TopicPartition, R
 }
 
 /// `known` has the results of a partition's searches, by the offset from which each started.
+/// Sets the lag exactly if a search has found its oldest unread record. Otherwise it interpolates the time between the
+/// searches below and above its offset.
 fn complete(lag: &mut Lag, known: &BTreeMap<Offset, Unread>, now_ms: TimestampMs) {
     let age_ms = |timestamp_ms: TimestampMs| now_ms.saturating_sub(timestamp_ms).max(0);
     let Some((_, below)) = known.range(..=lag.from).next_back() else { return };
+    // The search from an earlier offset has found no record before this group's offset, so its result holds here too.
     if below.offset >= lag.from {
         lag.ms = below.timestamp_ms.map(age_ms);
         *lag = lag.at_most(lag.end - below.offset);
@@ -156,6 +165,7 @@ fn complete(lag: &mut Lag, known: &BTreeMap<Offset, Unread>, now_ms: TimestampMs
     let Some((_, above)) = known.range(lag.from..).next() else { return };
     let Some(low_ms) = below.timestamp_ms else { return };
     let fraction = (lag.from - below.offset) as f64 / (above.offset - below.offset).max(1) as f64;
+    // A search that has reached the log's end has no timestamp, and the present takes its place.
     let later_ms = above.timestamp_ms.unwrap_or(now_ms).saturating_sub(low_ms) as f64 * fraction;
     lag.ms = Some(age_ms(low_ms.saturating_add(later_ms as i64)));
     lag.is_estimate = true;
@@ -169,6 +179,7 @@ struct Search {
 }
 
 /// Returns each partition with the offset from which its search started. One that cannot be read is left out.
+/// It fetches in rounds of growing size, and also leaves out a partition whose search has not ended after the last.
 async fn search(
     admin: &Admin,
     wanted: BTreeMap<TopicPartition, Range<Offset>>,
@@ -179,6 +190,8 @@ async fn search(
         wanted.into_iter().map(|(key, start)| (key, begin(start))).collect();
     let mut results = Vec::new();
     for bytes in ROUND_BYTES {
+        // A fetch has one isolation level. A search starts with `read_committed`, to skip aborted records, and switches
+        // at the last stable offset.
         for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
             let due =
                 pending.iter().filter(|(_, search)| search.isolation == isolation).take(MAX_RESPONSE_BYTES / bytes);
@@ -211,15 +224,17 @@ impl Search {
         let batches = records.batches();
         match records.next() {
             Some(Ok(record)) => {
-                // The broker reads only headers, so it counts the offsets that compaction has removed within a batch.
+                // A broker's own search reads only batch headers, so it counts the offsets that compaction has removed
+                // within a batch. The start of the batch gives the same lag here.
                 let batch = batches.iter().find(|batch| batch.offsets.contains(&record.offset));
                 let offset = batch.map_or(record.offset, |batch| batch.offsets.start).max(self.position);
                 Some(Unread { offset, timestamp_ms: Some(record.timestamp_ms).filter(|time_ms| *time_ms >= 0) })
             }
+            // A record that cannot be decoded is still unread, but its time is unknown.
             Some(Err(_)) => Some(Unread { offset: self.position, timestamp_ms: None }),
             None => {
                 self.position = self.position.max(records.next_offset());
-                // The records of an open transaction wait too.
+                // At the last stable offset the search goes on, because the records of an open transaction wait too.
                 if self.position >= records.end_offset() {
                     self.isolation = IsolationLevel::ReadUncommitted;
                 }

@@ -1,4 +1,7 @@
 //! Requests about mirrors, and the findings about them. Apache Kafka has no mirrors.
+//!
+//! A mirror copies topics from another cluster. Its *switch* ends the copy, and makes the topics writable here. A
+//! *condition* is a problem that a broker raises about itself.
 
 use conditions::{Active, Listing};
 use types::{ErrorCode, NodeId};
@@ -56,7 +59,9 @@ impl State {
 
 /// Sends a request to the first broker that responds.
 pub async fn request(admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
-    let brokers: Vec<NodeId> = admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect();
+    let include_fenced = false;
+    let brokers: Vec<NodeId> =
+        admin.describe_cluster(include_fenced).await?.nodes.iter().map(|node| node.node.id).collect();
     request_from(admin, &brokers, request).await
 }
 
@@ -69,6 +74,8 @@ fn describe_all() -> MirrorRequest {
     MirrorRequest { action: "describe".into(), ..Default::default() }
 }
 
+/// Tries the brokers in order, until one responds or shows that the cluster has no mirrors. An error code in its
+/// response is returned as an error.
 async fn request_from(
     admin: &Admin,
     brokers: &[NodeId],
@@ -81,6 +88,7 @@ async fn request_from(
             "this cluster has no mirrors: connect to the Vltava cluster that gets the copy",
         )
     };
+    // The request travels in a field of DescribeActivity, which a broker without mirrors rejects or ignores.
     let mut carrier = DescribeActivityRequest::default();
     carrier.set_mirror_request(request);
     let mut last = AdminError::Unanswered("describe_mirrors");
@@ -89,6 +97,7 @@ async fn request_from(
             Some(Ok(response)) => {
                 let response = response.mirror_response().map_err(|_| unsupported())?;
                 let code = ErrorCode::from_code(response.error_code);
+                // `is_none` tests for the error code NONE.
                 return if code.is_none() { Ok(response) } else { Err(refused(code, &response.error_message)) };
             }
             Some(Err(error)) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Err(unsupported()),
@@ -118,6 +127,8 @@ fn is_about(condition: &Active, mirror: &Mirror) -> bool {
     condition.subject.mirror.as_deref() == Some(mirror.name.as_str())
 }
 
+/// The findings from the mirror's description that no condition in `raised` covers by its name or its cause. There are
+/// none if the broker raises the mirror's conditions itself.
 fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
     if mirror.raises_conditions() {
         return Vec::new();
@@ -132,22 +143,26 @@ fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
 /// What is wrong with a mirror, judged only by its description.
 pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     let name = &mirror.name;
+    // This gives some names of the matching topics and the error of the first, or `None` if no topic matches.
     let select = |test: fn(&Topic) -> bool| {
         let topics: Vec<&Topic> = mirror.topics.iter().filter(|topic| test(topic)).collect();
         let names: Vec<_> = topics.iter().map(|topic| &topic.name).collect();
         Some((some_of(&names), topics.first()?.error.to_string()))
     };
     let retry = format!("correct the cause, then run `vltava mirrors resume {name}`");
+
     let failed = select(|topic| State::named(&topic.state) == State::Failed).map(|(topics, error)| {
         Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}"))
             .cause(error)
             .remedy(&retry)
     });
+
     let stalled = select(|topic| State::named(&topic.state) == State::Stalled).map(|(topics, error)| {
         Finding::warning("mirror-stalled", format!("mirror {name} cannot copy {topics}"))
             .cause(error)
             .remedy(format!("the mirror keeps trying; if the source is gone, run `vltava mirrors failover {name}`"))
     });
+
     let behind = select(|topic| State::named(&topic.state) == State::Mirroring && topic.lag_ms > MAX_LAG_MS).map(
         |(topics, _)| {
             Finding::warning("mirror-lag", format!("mirror {name} is more than a minute behind in {topics}"))
@@ -155,11 +170,13 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
                 .remedy("check the mirror's bytes.per.second, its quota at the source, and the network")
         },
     );
+
     let paused = (State::named(&mirror.state) == State::Paused).then(|| {
         Finding::warning("mirror-paused", format!("mirror {name} is paused"))
             .cause("an operator has paused it, and the source's retention continues")
             .remedy(format!("run `vltava mirrors resume {name}`"))
     });
+
     let left =
         select(|topic| State::named(&topic.state) == State::Stopped && topic.lag_records > 0).map(|(topics, _)| {
             Finding::warning(
@@ -169,6 +186,8 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
             .cause("they were not copied before a failover, or producers still write to the source")
             .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
         });
+
+    // The mirror's first problem is left out if the finding about stalled topics has the same cause.
     let problem = mirror
         .problems
         .first()
@@ -178,6 +197,7 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
             .cause(cause.as_str())
             .remedy(&retry)
     });
+
     [failed, stalled, behind, paused, left, problem].into_iter().flatten().collect()
 }
 

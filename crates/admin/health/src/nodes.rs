@@ -49,9 +49,11 @@ impl Nodes {
 }
 
 /// Replaces the remedies of the conditions that follow from the lost quorum, because they could contradict its own.
+/// A condition is a problem that a node raises about itself.
 pub fn defer_to_quorum(no_quorum: &Finding, conditions: &mut [Active]) {
     let mut findings = vec![no_quorum.clone()];
     findings.extend(crate::conditions::findings(Listing { conditions: conditions.to_vec(), ..Listing::default() }));
+    // `group` arranges the findings into causes and their effects, by index. Index 0 is `no_quorum`.
     let effects =
         problems::group(&findings).into_iter().filter(|problem| problem.cause == 0).flat_map(|problem| problem.effects);
     let effects: Vec<&Active> = effects.flat_map(|index| &findings[index].conditions).collect();

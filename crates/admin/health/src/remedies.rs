@@ -49,8 +49,10 @@ fn with_number(path: &str, old: NodeId, new: NodeId) -> Option<String> {
     (path[before.len()..end] == old.to_string()).then(|| format!("{before}{new}{}", &path[end..]))
 }
 
+/// The remedy for a broker that is down. It offers to unregister only one that certainly has no replica and no vote.
 pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
     let replicas = || snapshot.partitions.iter().filter(|partition| partition.replicas.contains(&id));
+    // A health check lacks the voters only if the quorum has no leader.
     let Some(voters) = &snapshot.voters else {
         // Its disk may have the only copy of committed metadata.
         return "start it; do not replace its machine or its disk while the quorum has no leader".to_owned();
@@ -63,7 +65,7 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
         false => "",
     };
     let disk = "if only its disk is lost, follow docs/how-to/replace-a-disk.md";
-    // The packages have a service that starts the node.
+    // The packages have a service that starts the node, so only another configuration file needs a command.
     let start = match node_file(snapshot, id) {
         file if file == NODE_FILE => "start it".to_owned(),
         file => format!("start it, as with `vltava serve {file}`"),
@@ -87,6 +89,8 @@ pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
     )
 }
 
+/// The remedy for a full log directory. It suggests a rebalance only if one of the broker's partitions has a running
+/// broker to move to.
 pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
     let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |disk| disk.remedy()).to_owned();
     let brokers = snapshot.alive().len();
@@ -107,6 +111,7 @@ pub(crate) fn rebalance(snapshot: &Snapshot) -> &'static str {
     }
 }
 
+/// A rebalance needs a quorum with a leader, and every replica on a running broker.
 fn can_rebalance(snapshot: &Snapshot) -> bool {
     let is_available = |partition: &Partition| partition.replicas.iter().all(|id| snapshot.is_alive(*id));
     snapshot.voters.is_some() && snapshot.partitions.iter().all(is_available)
@@ -129,6 +134,7 @@ pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
 /// Whether an unclean election may find no replica, because no running broker lists the partition's log. It rebuilds
 /// a tiered or diskless partition nevertheless.
 pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
+    // Empty `directories` mean that they were not read, which proves nothing.
     let is_missing = |id: &NodeId| {
         let directories = &snapshot.brokers[id].directories;
         !directories.is_empty()
@@ -140,13 +146,16 @@ pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
 
 /// How the selected partitions, whose logs are all lost, get a leader with an empty log. Each needs a running broker
 /// that has no replica of it.
+/// `None` if no selected partition has one.
 pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool) -> Option<String> {
     let mut running = snapshot.alive();
+    // Brokers with a cordoned log directory, and those that the balancer empties, should get no new replicas.
     running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned));
     running.retain(|id| !snapshot.draining.contains(id));
 
     let selected = snapshot.partitions.iter().filter(|partition| partition.leader.is_none() && is_selected(partition));
     let commands = selected.filter_map(|partition| {
+        // The new assignment keeps the replication factor, and starts with the brokers that have no replica yet.
         let (held, spare): (Vec<NodeId>, Vec<NodeId>) = running.iter().partition(|id| partition.replicas.contains(id));
         let replicas = spare.iter().chain(&held).take(partition.origin().len());
         let ids: Vec<String> = replicas.map(NodeId::to_string).collect();
@@ -198,6 +207,7 @@ pub(crate) fn redundancy(snapshot: &Snapshot, partitions: &[&Partition]) -> Stri
 /// The argument of the reassignment, or else the number of running brokers that it needs.
 fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<String, usize> {
     let TopicPartition { topic, partition: number } = &partition.key;
+    // It adds at least one replica to the present ones, and ends with more than `min.insync.replicas`.
     let needed = snapshot.configured_min_isr(topic).max(partition.replicas.len()) + 1;
     let spare = snapshot.alive().into_iter().filter(|id| {
         let is_cordoned = snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned);
@@ -211,7 +221,7 @@ fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<St
     Ok(positional(vec![format!("{topic}:{number}={}", ids.join(","))]))
 }
 
-/// A topic's name needs no quotes, but it may start with a hyphen.
+/// Joins arguments for a command line. A topic's name needs no quotes, but one that starts with a hyphen needs `--`.
 fn positional(arguments: Vec<String>) -> String {
     let separator = if arguments.iter().any(|argument| argument.starts_with('-')) { "-- " } else { "" };
     format!("{separator}{}", arguments.join(" "))

@@ -18,6 +18,7 @@ pub async fn examine(
 ) -> Result<Vec<Finding>, ReadError> {
     // The verdict needs the failed reads, also if the caller's client does not record them.
     let admin = &admin.recording(&admin.unknowns());
+    // Without a quorum, that finding alone is the verdict.
     let voters = match voters::read_or_finding(admin, style).await? {
         Ok(voters) => voters,
         Err(finding) => return Ok(vec![finding]),
@@ -42,23 +43,30 @@ pub fn unknown_node(snapshot: &Snapshot, voters: &Voters, id: NodeId) -> Option<
 
 /// What the stop of a node would break in a cluster that was read already.
 pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: Severity) -> Vec<Finding> {
-    // A fault that all nodes share must not block the restart that may repair it.
+    // An unfit node, such as one with a hung or full disk, cannot take over. But it counts as fit if the node to stop
+    // is unfit too: a fault that all nodes share must not block the restart that may repair it.
     let is_unfit = |other: NodeId| snapshot.cannot_replicate(other) && !snapshot.cannot_replicate(id);
     let mut voters = voters.clone();
+    // A voter whose problem stops all of its replicas does not count towards the majority.
     for voter in voters.members.iter_mut().filter(|member| is_unfit(member.id)) {
         voter.is_caught_up &=
             !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|problem| problem.cause.stops_node());
     }
+
     let stays = |other: NodeId| other != id && snapshot.is_alive(other) && !is_unfit(other);
     // The size of the ISR after the stop, for the partitions whose ISR it shrinks.
     let remaining = |partition: &Partition| {
         let others = partition.isr.iter().filter(|&&other| stays(other));
         (partition.leader.is_some() && partition.isr.contains(&id)).then(|| others.count())
     };
-    let suffers = |partition: &Partition| remaining(partition).is_some_and(|count| count < partition.min_isr);
+    let falls_below_min_isr =
+        |partition: &Partition| remaining(partition).is_some_and(|count| count < partition.min_isr);
+    // Waiting cannot help a partition that needs every replica, and has all the others in sync already.
     let is_unavoidable = |partition: &Partition| {
         partition.needs_every_replica() && remaining(partition) == Some(partition.replicas.len() - 1)
     };
+
+    // The partition keeps in-sync replicas, but none of them can write to the object store, which this node can.
     let is_last_writer = |partition: &Partition| {
         remaining(partition).is_some_and(|count| count > 0)
             && !snapshot.is_denied_store(id)
@@ -73,7 +81,9 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     let is_diskless = |partition: &Partition| snapshot.has_enabled(partition, DISKLESS);
     let is_only_tiered =
         |partition: &Partition| snapshot.has_enabled(partition, REMOTE_STORAGE) && !is_diskless(partition);
+
     let wait = "start the other brokers and wait until they are in sync; `vltava cluster health` names them";
+    // Each entry is `None` if it affects no partition. The first three exclude each other.
     let partitions = [
         Finding::error("offline", "partitions would have no leader")
             .cause(format!("broker {id} has their only running in-sync replica"))
@@ -83,7 +93,7 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .cause(format!("without broker {id} their ISR is smaller than min.insync.replicas"))
             .remedy(wait)
             .affecting(snapshot.select(|partition| {
-                suffers(partition) && remaining(partition) != Some(0) && !is_unavoidable(partition)
+                falls_below_min_isr(partition) && remaining(partition) != Some(0) && !is_unavoidable(partition)
             })),
         Finding::new(unavoidable, "no-redundancy", "partitions would be offline or reject acks=all writes")
             .cause("their replication factor is not greater than min.insync.replicas, so waiting does not help")
@@ -92,15 +102,19 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
         no_writer(Severity::Error, "diskless partitions could not upload their records", &is_diskless),
         no_writer(Severity::Warning, "tiered partitions would keep their segments on the disks", &is_only_tiered),
     ];
+
     let nodes = [
         unknown_node(snapshot, &voters, id),
         lost_majority(&voters, id, unavoidable),
+        // Partitions that ACLs hide were not checked, so the stop cannot be called safe.
         snapshot.incompleteness(Severity::Error),
     ];
     let unfit = crate::fitness::findings(&snapshot.unfit, Severity::Warning);
     nodes.into_iter().chain(partitions).flatten().chain(unfit).collect()
 }
 
+/// The finding that too few voters are caught up without this one. It is unavoidable if the other voters are no
+/// majority even when they are all caught up.
 fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<Finding> {
     let all = voters.members.len();
     let (others, caught_up) = voters.others(id);

@@ -168,11 +168,13 @@ pub fn is_deleted(error: &AdminError) -> bool {
 impl Snapshot {
     /// Reads all topics and these parts.
     pub async fn read(admin: &Admin, parts: Parts, style: Style) -> Result<Snapshot, ReadError> {
-        let step = |number, what: &str| (style.progress)(number, 5, &format!("reading {what}"));
+        let step_count = 5;
+        let step = |number, what: &str| (style.progress)(number, step_count, &format!("reading {what}"));
         step(0, "the brokers");
         let mut snapshot = read_brokers(admin, style).await?;
 
         step(1, "the topic settings");
+        // The brokers count all partitions, so any beyond those that are read below are hidden by ACLs.
         let count_before = snapshot.count_partitions(admin).await;
         let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
         snapshot.read_topic_configs(admin, &topics).await?;
@@ -184,13 +186,14 @@ impl Snapshot {
 
         if parts.disks {
             step(3, "the log directories");
-            snapshot.read_directories(admin, None, style).await?;
+            let all_partitions = None;
+            snapshot.read_directories(admin, all_partitions, style).await?;
         }
 
         step(4, "the partitions");
         snapshot.read_partitions(admin, topics, parts.reassignments).await?;
         if count_before > snapshot.partitions.len() {
-            // A topic may have been deleted meanwhile.
+            // A topic may have been deleted meanwhile, and must not count as hidden. So the brokers count again.
             let count = count_before.min(snapshot.count_partitions(admin).await);
             snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         }
@@ -211,10 +214,14 @@ impl Snapshot {
         // The request for the log directories shows which brokers are unreachable.
         let mut snapshot = list_brokers(admin).await?;
         if let Some(topic) = topic {
-            snapshot.add_topics(admin, vec![topic.to_owned()], true).await?;
+            let with_reassignments = true;
+            snapshot.add_topics(admin, vec![topic.to_owned()], with_reassignments).await?;
             snapshot.read_directories(admin, Some(&snapshot.select(|_| true)), style).await?;
             return Ok(snapshot);
         }
+
+        // The two clients read at the same time. The second changes the snapshot, so the first works on a copy. `None`
+        // selects all partitions in both requests.
         let listed = snapshot.clone();
         let replicas = async {
             let count = listed.count_partitions(admin).await;
@@ -232,6 +239,7 @@ impl Snapshot {
     }
 
     /// The number of all partitions, whatever the ACLs of their topics. It is 0 if no broker reports it.
+    /// If the brokers disagree, the lowest number counts.
     async fn count_partitions(&self, admin: &Admin) -> usize {
         let alive: Vec<NodeId> = self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect();
         let request = DescribeActivityRequest { include_status: true, ..DescribeActivityRequest::default() };
@@ -264,6 +272,7 @@ impl Snapshot {
         self.read_partitions(admin, topics, reassignments).await
     }
 
+    /// Adds the partitions of these topics. With `reassignments`, it also finds out which of them are moving.
     async fn read_partitions(
         &mut self,
         admin: &Admin,
@@ -284,7 +293,8 @@ impl Snapshot {
 
         let topics: BTreeSet<String> = doubtful.iter().map(|key| key.topic.to_string()).collect();
         let count = self.partitions.len();
-        self.append_partitions(admin, topics.into_iter().collect(), true).await?;
+        let with_reassignments = true;
+        self.append_partitions(admin, topics.into_iter().collect(), with_reassignments).await?;
         self.apply_second_reading(count, &doubtful);
         Ok(())
     }
@@ -310,13 +320,16 @@ impl Snapshot {
         }
     }
 
+    /// Describes the topics and appends their partitions, even if the snapshot has them already. Deleted topics are
+    /// skipped.
     async fn append_partitions(
         &mut self,
         admin: &Admin,
         topics: Vec<String>,
         reassignments: bool,
     ) -> Result<(), ReadError> {
-        // A reassignment that ends between the two requests is then still known, with its target.
+        // The reassignments are listed first. One that ends between the two requests is then still known, with its
+        // target.
         let mut reassignments = match reassignments {
             true => admin.list_partition_reassignments(None).await?,
             false => BTreeMap::new(),
@@ -377,6 +390,7 @@ impl Snapshot {
         self.partitions.iter().filter(|partition| condition(partition)).map(|partition| partition.key.clone()).collect()
     }
 
+    /// Stores the values of `TOPIC_KEYS` for each topic that still exists.
     async fn read_topic_configs(&mut self, admin: &Admin, topics: &[String]) -> Result<(), ReadError> {
         for names in topics.chunks(TOPICS_PER_REQUEST) {
             let resources = names.iter().map(ConfigResource::topic);
@@ -403,6 +417,8 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Reads the log directories of the running brokers, with the replicas of `partitions`, or with all for `None`.
+    /// Where it matters, it also reads what the brokers can free by themselves.
     async fn read_directories(
         &mut self,
         admin: &Admin,
@@ -413,13 +429,14 @@ impl Snapshot {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }
 
+        // A directory is filled if less than a fifth of it is free.
         let is_filled = |directory: &LogDir| {
             directory.usable_bytes < directory.total_bytes.map(|total| total / FILLED_DISK_DIVISOR)
         };
         // Only the broker knows whether its directories share a file system.
         let needs_report =
             |broker: &Broker| broker.directories.len() > 1 || broker.directories.values().flatten().any(is_filled);
-        // A plan compares the brokers, so it needs the figures of all.
+        // A plan of moves compares the brokers, so one broker that needs the report makes it read those of all.
         if self.brokers.values().any(needs_report) {
             let request = request_listing(DescribeActivityRequest::default());
             let reports = admin.within(PROBE_TIMEOUT).describe_activity(&self.alive(), &request).await;
@@ -451,8 +468,11 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Adds a topic's partitions, and takes their entries out of `reassignments`. The topic's settings must have been
+    /// read.
     fn add_topic(&mut self, topic: TopicDescription, reassignments: &mut BTreeMap<TopicPartition, Reassignment>) {
         let min_isr = self.configured_min_isr(&topic.name);
+        // The keys are cloned from this one, so that they share the topic's name.
         let first = TopicPartition::new(topic.name, 0);
         for described in topic.partitions {
             let key = TopicPartition { partition: described.partition, ..first.clone() };
@@ -477,7 +497,8 @@ pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
     snapshot.topic_configs.iter().filter(|(_, configs)| has_list(configs)).map(|(topic, _)| topic.clone()).collect()
 }
 
-/// The listing is needed only for its file and its disks, so the filter matches no condition.
+/// Makes a request include the broker's listing of its conditions, the problems that it raises about itself. That is
+/// needed only for its configuration file and its disks, so the filter matches no condition.
 fn request_listing(request: DescribeActivityRequest) -> DescribeActivityRequest {
     let no_subject = conditions::Subject { node: Some(types::NO_NODE), ..Default::default() };
     crate::conditions::request(request, &no_subject)
@@ -490,6 +511,8 @@ pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot
     let listed: Vec<NodeId> =
         brokers.iter().filter(|(_, broker)| broker.liveness == Liveness::Alive).map(|(id, _)| *id).collect();
     let request = request_listing(fitness::request(DescribeActivityRequest::default()));
+    // The ApiVersions requests only test the connections. The other one returns the unfit nodes and the configuration
+    // files.
     let (probes, reports) = tokio::join!(admin.api_versions(), admin.describe_activity(&listed, &request));
     let probes = probes?;
     let responses = || reports.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)));
@@ -505,10 +528,11 @@ pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot
     };
     for (id, broker) in brokers.iter_mut().filter(|(_, listed)| listed.liveness == Liveness::Alive) {
         broker.liveness = match probes.get(id) {
-            // Further requests could hang too.
+            // A broker with a hung disk counts as unreachable even if it has responded: further requests could hang.
             Some(_) if hangs(id) => Liveness::Unreachable(Cause::HungDisk.text().to_owned()),
             Some(Ok(_)) => Liveness::Alive,
             Some(Err(error)) => Liveness::Unreachable((style.error)(error)),
+            // The probe goes to all active brokers, so this one was fenced after the first listing.
             None => Liveness::Fenced,
         };
     }
@@ -518,7 +542,7 @@ pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot
 /// Every unfenced broker counts as alive.
 async fn list_brokers(admin: &Admin) -> Result<Snapshot, AdminError> {
     let cluster = match admin.describe_cluster(true).await {
-        // Apache Kafka before 4.0 does not list fenced brokers.
+        // `true` also lists the fenced brokers, which Apache Kafka before 4.0 cannot do.
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
         described => described?,
     };

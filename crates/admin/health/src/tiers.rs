@@ -40,6 +40,7 @@ pub async fn read(admin: &Admin, topic: &str, partitions: &[i32]) -> BTreeMap<i3
 
 /// Compares the brokers' store URLs if a topic needs the store. It skips brokers that report none.
 pub(crate) async fn differing_stores(admin: &Admin, snapshot: &Snapshot) -> Option<Finding> {
+    // Without a topic that uses the store, there is no finding.
     snapshot
         .topic_configs
         .values()

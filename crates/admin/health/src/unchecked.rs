@@ -11,9 +11,11 @@ const REMEDY: &str = "repeat the check; if it fails again, run it on a host that
 
 /// An error if the [recording](Admin::recording) client of the check has failed to read something. A broker that has
 /// not reported may be unable to take over, and may know of partitions that ACLs hide.
+/// `id` is the node that is to be stopped.
 pub fn finding(admin: &Admin, id: NodeId, style: Style) -> Option<Finding> {
-    // A node that hangs must not block the restart that would repair it.
-    let sentences = admin.unknowns().without_broker(id).sentences(&[], style.error);
+    // A node that hangs must not block the restart that would repair it, so its own failures do not count.
+    let already_reported: &[&str] = &[];
+    let sentences = admin.unknowns().without_broker(id).sentences(already_reported, style.error);
     if sentences.is_empty() {
         return None;
     }

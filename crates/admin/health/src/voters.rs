@@ -48,6 +48,8 @@ impl Voters {
         let mut quorum = admin.describe_quorum().await?;
         let mut epoch = quorum.leader_epoch;
         let mut began = leader_time(&quorum);
+        // A voter that was caught up recently, but has not fetched since `began`, may be between two fetches or may
+        // have stopped. The loop waits for it.
         for _ in 0..MAX_POLLS {
             let is_undecided =
                 |replica: &QuorumReplica| is_recent(&quorum, replica) && !has_fetched(&quorum, replica, began);
@@ -56,6 +58,7 @@ impl Voters {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             quorum = admin.describe_quorum().await?;
+            // `began` is a time on the leader's clock, so a new leader needs a new one.
             if quorum.leader_epoch != epoch {
                 epoch = quorum.leader_epoch;
                 began = leader_time(&quorum);
@@ -69,6 +72,8 @@ impl Voters {
         Voters::fetching_since(quorum, TimestampMs::MIN)
     }
 
+    /// A voter is caught up if it had the whole log recently, and has fetched at or after `began` on the leader's
+    /// clock.
     fn fetching_since(quorum: &QuorumDescription, began: TimestampMs) -> Voters {
         let members = quorum.voters.iter().map(|voter| Voter {
             id: voter.id,
@@ -118,9 +123,11 @@ pub fn majority(voters: usize) -> usize {
 
 /// Reads the voters. A cluster whose brokers respond while its quorum does not is a finding instead of an error.
 pub async fn read_or_finding(admin: &Admin, style: Style) -> Result<Result<Voters, Finding>, AdminError> {
+    // This fails if no broker responds, which must not be reported as a lost quorum.
     admin.nodes().await?;
     match Voters::read(admin, style).await {
         Ok(voters) => Ok(Ok(voters)),
+        // A rejection, such as for a missing permission, shows nothing about the quorum.
         Err(error @ AdminError::Refused { .. }) => Err(error),
         Err(error) => Ok(Err(no_quorum(&error, style))),
     }
@@ -156,7 +163,8 @@ pub async fn with_stopped_voters(admin: &Admin, snapshot: &Snapshot, finding: Fi
     finding.cause(format!("{} down", named_are("node", &stopped))).remedy(remedy).nodes(stopped)
 }
 
-/// A dynamic quorum has no list. The brokers then count as voters if the running one is also a controller.
+/// Keeps the brokers that are in `list`, the value of `controller.quorum.voters`. A dynamic quorum has no list. The
+/// brokers then count as voters if the running one, whose `process.roles` are `roles`, is also a controller.
 fn voters_among(mut brokers: Vec<NodeId>, list: &str, roles: &str) -> Vec<NodeId> {
     let listed: Vec<NodeId> =
         list.split(',').filter_map(|entry| entry.split_once('@')?.0.trim().parse().ok()).collect();
@@ -169,15 +177,18 @@ pub fn replacement_steps(id: NodeId) -> String {
     format!("run `vltava quorum remove {id}`, then `vltava quorum add {NODE_FILE}` on that node")
 }
 
-/// The leader reports its clock as the time at which it was itself caught up.
+/// The present on the leader's clock. The leader reports that as the time at which it was itself caught up.
 fn leader_time(quorum: &QuorumDescription) -> TimestampMs {
     quorum.voters.iter().filter_map(|voter| voter.last_caught_up_ms).max().unwrap_or(0)
 }
 
+/// Whether the voter has had the leader's whole log within `MAX_LAG_MS`.
 fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
     voter.id == quorum.leader || voter.last_caught_up_ms.is_some_and(|time| leader_time(quorum) - time <= MAX_LAG_MS)
 }
 
+/// Whether the same node has fetched more recently as an observer with another directory id, as it does with a new
+/// disk.
 fn is_replaced(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
     let mut same_node = quorum.observers.iter().filter(|observer| observer.id == voter.id);
     same_node.any(|other| other.directory_id != voter.directory_id && other.last_fetch_ms > voter.last_fetch_ms)

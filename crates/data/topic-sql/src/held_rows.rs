@@ -18,6 +18,8 @@ pub(crate) struct HeldRows {
 
 impl HeldRows {
     /// Appends to `ready` what the caller may have after this event.
+    /// A query that takes more than one attempt for a step starts it again with another `StepStart`. That drops the
+    /// held rows, or fails if some were passed on already.
     pub(crate) fn take(&mut self, event: Event, ready: &mut VecDeque<Event>) -> Result<()> {
         match event {
             Event::Row(values) => {
@@ -34,6 +36,7 @@ impl HeldRows {
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
             Event::StepStart(_) => *self = HeldRows::default(),
+            // A `Step` without a window only reports a position, and ends no run of the statement.
             Event::Step(ref step) if step.window_ms.is_some() => {
                 ready.extend(std::mem::take(self).rows.into_iter().map(Event::Row));
             }

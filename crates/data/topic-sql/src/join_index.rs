@@ -19,7 +19,11 @@ pub(crate) struct JoinIndex {
 }
 
 impl JoinIndex {
+    /// Reads all rows of the scan, and counts them against the query's memory limit. The caller releases
+    /// `reserved_bytes`.
     pub(crate) fn read(session: &Session, table_name: &str, plan: &Plan, mut scan: Scan<'_>) -> Result<JoinIndex> {
+        // A row has only the columns that the statement uses, so a join column's position in it differs from that in
+        // the table.
         let position = |column| plan.used.iter().position(|used| *used == column);
         let join_positions: Vec<Option<usize>> = plan.join_columns().map(position).collect();
         assert!(join_positions.iter().all(Option::is_some), "SQLite counts a compared column as used");
@@ -37,9 +41,11 @@ impl JoinIndex {
     }
 
     /// The positions of the rows that may be within the bounds.
+    /// Hashes can collide, but SQLite checks the join's condition again.
     pub(crate) fn find(&self, bounds: &Bounds) -> Range<usize> {
         let wanted = hash(bounds.join_values.iter());
         let first_at = |time_ms| self.rows.partition_point(|(hash, row)| (*hash, row.timestamp_ms) < (wanted, time_ms));
+        // `i64::MAX` means no upper bound, so it includes a row with that timestamp.
         let end = match bounds.times_ms.end {
             i64::MAX => self.rows.partition_point(|(hash, _)| *hash <= wanted),
             end_ms => first_at(end_ms),
@@ -66,6 +72,7 @@ fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
                 Ok(number) => number,
                 Err(_) => {
                     let text = text.trim_end_matches(' ');
+                    // Text that stands for a time or a duration is hashed by that measure, and other text by its bytes.
                     Measure::of(text).ok_or(text).hash(&mut hasher);
                     continue;
                 }

@@ -1,5 +1,8 @@
 //! Decides which uses of a value would mislead. SQLite rejects none: any number is less than any text, a text `9` sorts
 //! after `100`, and `2026-01-31` minus anything starts from 2026.
+//!
+//! An *objection* is the message that says why a use would mislead, and what to write instead. A `Measure` is the
+//! instant, time of day or duration that a text stands for.
 
 use std::sync::LazyLock;
 
@@ -68,12 +71,14 @@ impl Sort {
         })
     }
 
+    /// What a single text looks like: a time, a number, a time of day, a duration, or plain text.
     pub(crate) fn of_text(text: &str) -> Sort {
         if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) || nanos_of(text).is_some() {
-            // Times with different offsets do not sort by their text.
+            // Times with different offsets do not sort by their text, so the form keeps the digits of the offset.
             let offset = text.rfind(['+', '-']).filter(|at| *at > DATE_BYTES).unwrap_or(text.len());
             Sort::Time(Some(zeroed(&text[..offset]) + &text[offset..]))
         } else if text.trim().parse::<f64>().is_ok_and(f64::is_finite) {
+            // Negative numbers and those with an exponent do not sort by their text even in one form, so they get none.
             Sort::Digits(Some(zeroed(text)).filter(|form| !form.contains(['-', 'e', 'E'])))
         } else {
             // Only the forms of schemas and of Go count, because `12d` may be an id, and `1:0` a score.
@@ -94,7 +99,7 @@ impl Sort {
     /// The objection to comparing `name`, of this sort, with a string that stands for no such value. The two would be
     /// compared by their bytes.
     pub(crate) fn misfit(&self, name: &str, literal: &str) -> Option<String> {
-        // A month or an hour sorts just before its first moment.
+        // A year, a month or an hour sorts just before its first moment, so such a prefix is a valid bound.
         let is_one_of = |forms: &[&str]| literal.is_empty() || forms.contains(&zeroed(literal).as_str());
         let (noun, example) = match (self, Measure::of(literal)) {
             (Sort::Time(_), Some(Measure::Instant(_)))
@@ -109,6 +114,7 @@ impl Sort {
     }
 
     /// Adds a value to what is known of a column's texts.
+    /// `known` is `None` before the first value. Values of different kinds make it plain text for good.
     pub(crate) fn add_text(known: &mut Option<Sort>, text: &str) {
         let is_placeholder =
             text.len() <= PLACEHOLDER_BYTES && !text.contains(|character: char| character.is_ascii_digit());
@@ -177,7 +183,7 @@ impl Operand {
         let name = &self.written;
         match (usage, &self.sort) {
             (Usage::Compared(operator, other), _) => self.against(operator, other).or_else(|| {
-                // Each rule is written for one side.
+                // Each rule is written for one side, so the comparison is also tried the other way round.
                 other.against(mirrored(operator), self)
             }),
             (Usage::Ordered, Sort::Digits(None)) => {
@@ -196,6 +202,7 @@ impl Operand {
         }
     }
 
+    /// The objection to `self OPERATOR other`. The operator is `=` for any test of equality.
     fn against(&self, operator: &str, other: &Operand) -> Option<String> {
         let name = &self.written;
         let other_name = &other.written;
@@ -205,6 +212,7 @@ impl Operand {
         };
 
         Some(match (&self.sort, &other.sort) {
+            // In an equality, the two sides may be ids that only look like times.
             (Sort::Number(Scale::Seconds), Sort::Number(Scale::Milliseconds)) if is_ordered => {
                 format!("{name} looks like seconds, and {other_name} like milliseconds; write 1000 * ({name})")
             }
@@ -215,6 +223,7 @@ impl Operand {
                 format!("{name} is a boolean; compare it with true or false, without quotes")
             }
             (Sort::Number(_), _) if is_text(other) && other.origin == Origin::Literal => match other.sort {
+                // SQLite converts the quoted number to the column's type.
                 Sort::Digits(_) if self.origin == Origin::Column => return None,
                 Sort::Digits(_) => format!("{name} is a number; write {other_name} without quotes"),
                 _ => format!(
@@ -232,6 +241,8 @@ impl Operand {
                 format!("{name} is a time of day, and is compared with a number; compare it with '13:00'")
             }
             (Sort::Text | Sort::Digits(_), Sort::Number(_)) if self.origin != Origin::Literal => {
+                // A column of numbers converts the text to a number. A column of text converts the number to text
+                // instead, which is right for an equality, but not for an order.
                 let is_converted = other.origin == Origin::Column || (self.origin == Origin::Column && !is_ordered);
                 if is_converted {
                     return None;
@@ -246,6 +257,7 @@ impl Operand {
                 format!("{name} is text, so 9 is more than 10; compare CAST({name} AS REAL) with a number")
             }
             (Sort::Time(form), Sort::Time(other_form)) if !self.is_comparable_time(operator, other) => {
+                // `±` is in the form of a function's result for a named zone.
                 let is_zoned = [form, other_form].into_iter().flatten().any(|form| form.contains('±'));
                 let zone = if is_zoned { ", ZONE" } else { "" };
                 format!(
@@ -257,12 +269,15 @@ impl Operand {
         })
     }
 
+    /// Whether SQLite compares two times as text correctly with this operator. It is true if they are not both times.
     fn is_comparable_time(&self, operator: &str, other: &Operand) -> bool {
         let (Sort::Time(form), Sort::Time(other_form)) = (&self.sort, &other.sort) else { return true };
         let length = |form: &Option<String>| form.as_ref().map_or(usize::MAX, String::len);
-        // A day or a month sorts just before its first moment.
+        // A day or a month sorts just before its first moment. So it works as an inclusive lower or an exclusive upper
+        // bound of a longer form. Slashes sort differently from the hyphens of other forms.
         let has_slashes = [form, other_form].into_iter().flatten().any(|form| form.starts_with("0000/"));
-        let starts = |short, long| !has_slashes && length(short) <= DATE_BYTES && length(short) < length(long);
+        let is_day_or_month_of =
+            |short, long| !has_slashes && length(short) <= DATE_BYTES && length(short) < length(long);
         let has_literal = [self.origin, other.origin].contains(&Origin::Literal);
         // A column's collation compares instants. It needs at least a date.
         let is_collated =
@@ -270,9 +285,10 @@ impl Operand {
 
         match operator {
             _ if is_collated || (form.is_some() && form == other_form) => true,
-            ">=" | "<" => starts(other_form, form),
-            "<=" | ">" => starts(form, other_form),
-            // Equal times of one source have equal texts.
+            ">=" | "<" => is_day_or_month_of(other_form, form),
+            "<=" | ">" => is_day_or_month_of(form, other_form),
+            // Equal times of one source have equal texts, so an equality with mixed forms passes unless it has a
+            // literal.
             _ => !has_literal && (form.is_none() || other_form.is_none()),
         }
     }

@@ -98,10 +98,12 @@ impl Options {
         self.tolerates_invalid_values || self.skips_errors
     }
 
+    /// The offsets between `from` and `to`. A side that is open, or given as a time, has no limit.
     pub(crate) fn offsets(&self) -> Range<i64> {
         self.bounds(|point| if let Point::Offset(offset) = point { Some(offset) } else { None })
     }
 
+    /// The timestamps between `from` and `to`. A side that is open, or given as an offset, has no limit.
     pub(crate) fn times_ms(&self) -> Range<i64> {
         self.bounds(|point| if let Point::Time(time_ms) = point { Some(time_ms) } else { None })
     }

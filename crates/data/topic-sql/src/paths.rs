@@ -42,6 +42,7 @@ impl Found {
 }
 
 impl Paths {
+    /// `paths` are those that the statement has as strings. Only they, and the columns that `checks` name, are watched.
     pub(crate) fn new(paths: BTreeSet<String>, checks: Vec<LateCheck>) -> Paths {
         let column = |check: &LateCheck| match check {
             LateCheck::ColumnOrder(name, _) => Some((name.clone(), Found::default())),
@@ -91,11 +92,13 @@ impl Paths {
     }
 
     /// Each objection, and whether it fails the query.
+    /// A wrong order only gets a warning, but a join that can never match fails.
     pub(crate) fn objections(&self) -> Vec<(String, bool)> {
         let objection = |check: &LateCheck| Some((self.objection(check)?, matches!(check, LateCheck::Join(..))));
         self.checks.iter().filter_map(objection).collect()
     }
 
+    /// Why the values that the run has seen make this use misleading, or `None` if they do not.
     fn objection(&self, check: &LateCheck) -> Option<String> {
         match check {
             LateCheck::Order(operand) => {
@@ -114,6 +117,7 @@ impl Paths {
                 Operand { written: written.clone(), sort, origin: Origin::Column }.objection(&Usage::Ordered)
             }
             LateCheck::Join(left, right) => {
+                // SQLite never finds a number equal to the same number as text. `Digits` are such texts.
                 let has_numbers = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Number(_)));
                 let has_digits = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Digits(_)));
                 let is_mixed = (has_numbers(left) && has_digits(right)) || (has_digits(left) && has_numbers(right));
@@ -122,6 +126,7 @@ impl Paths {
         }
     }
 
+    /// The kinds of values that an operand has had. For a path, those are numbers, texts, both or neither.
     fn sorts(&self, operand: &Operand) -> Vec<Sort> {
         let Sort::Nested(path) = &operand.sort else { return vec![operand.sort.clone()] };
         let Some(found) = self.found.get(path) else { return Vec::new() };

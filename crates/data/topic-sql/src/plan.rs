@@ -44,9 +44,11 @@ pub(crate) struct Bounds {
 
 impl Plan {
     /// Chooses the conditions whose values a scan gets. `size` is about the number of the table's rows.
+    /// It also gives SQLite's planner the plan's cost.
     pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Plan {
         let used_bits = info.col_used();
         let used = (0..columns.len()).filter(|column| (used_bits >> column.min(&LAST_COLUMN_BIT)) & 1 == 1).collect();
+
         let constraints: Vec<_> = info
             .constraints()
             .map(|constraint| (constraint.column(), constraint.operator(), constraint.is_usable()))
@@ -54,6 +56,7 @@ impl Plan {
 
         let mut arguments = Vec::new();
         for (index, (column, operator, is_usable)) in constraints.into_iter().enumerate() {
+            // A negative column is the rowid.
             let Ok(column) = usize::try_from(column) else { continue };
             let comparison = match operator {
                 Operator::SQLITE_INDEX_CONSTRAINT_EQ => Comparison::Equal,
@@ -63,11 +66,13 @@ impl Plan {
             };
             let is_literal = info.rhs_value(index).is_ok_and(|value| value.is_some());
 
-            // SQLite would start a scan for each value of a list.
+            // An `IN` list is not used, because SQLite would start a scan for each of its values.
             let is_list = info.is_in_constraint(index).unwrap_or(true);
             let is_exact = info
                 .collation(index)
                 .is_ok_and(|name| INDEXED_COLLATIONS.iter().any(|known| name.eq_ignore_ascii_case(known)));
+            // An equality with a value that is not known yet is looked up in the join's index. Otherwise only the
+            // partition, the offset and the timestamp limit what a scan fetches.
             let comparison = match comparison {
                 _ if !is_usable || is_list => continue,
                 Comparison::Equal if !is_literal && is_exact => Comparison::Join,
@@ -75,12 +80,14 @@ impl Plan {
                 _ => continue,
             };
             arguments.push((column, comparison));
+            // SQLite numbers the arguments from 1.
             info.constraint_usage(index).set_argv_index(arguments.len() as i32);
         }
 
         let plan = Plan { used, arguments };
         // The inner side of a join is copied into memory, so a lookup in the smaller table must be the cheaper one.
         let is_lookup = plan.join_columns().next().is_some();
+        // Each bound makes a scan a little cheaper, so that SQLite prefers a plan that has it.
         let scan_cost = SCAN_ROWS as f64 / (1.0 + plan.arguments.len() as f64 / 10.0);
         info.set_estimated_cost(if is_lookup { 10.0 + (size as f64).cbrt() } else { scan_cost });
         info.set_estimated_rows(if is_lookup { 1 } else { SCAN_ROWS });
@@ -98,6 +105,7 @@ impl Plan {
     }
 
     /// The bounds that these arguments set, except those that are marked in `ignored`.
+    /// `ignored` may be shorter than `values`, or empty.
     pub(crate) fn bounds(&self, values: &[Value], ignored: &[bool]) -> Bounds {
         let all = i64::MIN..i64::MAX;
         let mut bounds =
@@ -115,6 +123,7 @@ impl Plan {
                 (TIMESTAMP, Value::Integer(integer)) => (&mut bounds.times_ms, *integer),
                 _ => continue,
             };
+            // An equality sets both ends. Strict comparisons count as inclusive, because SQLite checks them again.
             if *comparison != Comparison::AtMost {
                 range.start = range.start.max(integer);
             }

@@ -32,7 +32,9 @@ pub(crate) enum Quirk {
 }
 
 impl Quirk {
+    /// The quirk of the values that a part of a schema describes, or `None` if they have none.
     pub(crate) fn of_shape(shape: &Shape) -> Option<Arc<Quirk>> {
+        // A Protobuf enum has numbered `symbols`, and those of other formats have `labels` in their order.
         let mut numbered: Vec<&(i32, String)> = shape.symbols.iter().collect();
         numbered.sort_by_key(|(number, _)| *number);
         let names: Vec<&String> = numbered.into_iter().map(|(_, name)| name).chain(&shape.labels).collect();
@@ -52,12 +54,14 @@ impl Quirk {
 
     /// `None` unless the key is a JSON object with a member.
     pub(crate) fn of_key(key: &str) -> Option<Arc<Quirk>> {
+        // Connect's envelope is `{"schema": …, "payload": …}`.
         let envelope = split_envelope(key).and_then(|(schema, rest)| Some((schema, payload_of(rest)?)));
         let mut first = None;
         let read = row::members(envelope.map_or(key, |(_, payload)| payload), &mut |name, _| {
             first.get_or_insert_with(|| name.into_owned());
         });
 
+        // The warnings use this path as an example.
         let path = match (envelope, first.filter(|_| read.is_ok())) {
             (Some(_), Some(name)) => format!("payload.{name}"),
             (Some(_), None) => "payload".to_owned(),
@@ -95,6 +99,7 @@ impl Quirk {
 }
 
 /// The warning for comparing `own` with `other`. `name` gives the text of `own`.
+/// A `Term` is what is known of an expression's values, and `is_ordered` is false for a test of equality.
 pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: bool, other: &Term) -> Option<String> {
     let literal = if let Some(Value::Text(text)) = &other.literal { Some(text.as_str()) } else { None };
     if is_ordered && !own.is_constant && literal.is_some_and(|text| text.parse::<IpAddr>().is_ok()) {
@@ -113,6 +118,7 @@ pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: b
         (Quirk::Array, Some(text)) if text.starts_with('{') => {
             "is an array in JSON, such as '[1,2]'; for an empty one, compare its json_array_length with 0".to_owned()
         }
+        // The literal starts with a single digit, as in `9` or `9:30`.
         (Quirk::Padded, Some(text)) if matches!(text.as_bytes(), [b'0'..=b'9'] | [b'0'..=b'9', b':', ..]) => {
             format!("starts with two digits, and is compared as text; write '0{text}'")
         }
@@ -125,6 +131,8 @@ pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: b
     Some(format!("{} {advice}", name()))
 }
 
+/// Whether `other` can have the same text as the whole key: a JSON literal in the same form, a key of the same kind, or
+/// other JSON if the key has no envelope.
 fn may_equal_key(key: &Quirk, has_envelope: bool, other: &Term) -> bool {
     match &other.literal {
         Some(Value::Text(text)) => text.starts_with('{') && has_envelope == split_envelope(text).is_some(),

@@ -25,6 +25,7 @@ pub struct Backfill {
 
 impl Backfill {
     /// `None` unless the query starts in the past. Call it before the connector exists, which may create its topic.
+    /// `check` has the topic that the connector writes, and those that it reads by window.
     pub async fn of(admin: &Admin, check: &Check, schedule: &Schedule, now_ms: i64) -> Option<Backfill> {
         let age_ms = schedule.from_ms.map(|from_ms| now_ms.saturating_sub(from_ms)).filter(|age_ms| *age_ms > 0)?;
         let is_new_topic = connector::is_missing(admin, &check.target).await;
@@ -45,6 +46,7 @@ impl Backfill {
                 ));
             }
         };
+        // Kafka writes an unlimited retention as -1.
         let value = if wanted_ms == i64::MAX { -1 } else { wanted_ms };
 
         if self.is_new_topic {
@@ -56,13 +58,14 @@ impl Backfill {
                 ));
             }
         }
+        // The topic existed before, or the change has failed.
         Some(format!(
             "the rows of past steps have past timestamps, so the retention of {topic} may delete them at once; to keep \
              them, run `vltava configs alter --topic {topic} --set retention.ms={value}`"
         ))
     }
 
-    /// `None` if the topic's own retention is long enough.
+    /// The longest retention of the inputs. `None` if the topic's own is long enough, or no shorter than that.
     async fn needed_retention_ms(&self, admin: &Admin) -> Result<Option<i64>, AdminError> {
         let own_ms = retention_ms(admin, &self.topic).await?;
         if self.age_ms <= own_ms {

@@ -20,6 +20,7 @@ pub(crate) fn is_exact_integer(json: &str) -> bool {
 
 /// Whether the JSON seems to have an integer beyond 64 bits.
 pub(crate) fn has_long_integer(json: &str) -> bool {
+    // Every integer of up to 18 digits fits.
     let is_long = |word: &str| word.len() > 18 && word.parse::<i64>().is_err();
     let is_integer = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     json.split([',', ':', '[', ']', '}']).map(str::trim_ascii).any(|word| is_long(word) && is_integer(word))
@@ -27,6 +28,7 @@ pub(crate) fn has_long_integer(json: &str) -> bool {
 
 /// Passes the name and the JSON text of each member to `take`. Fails unless all of `json` is a valid object.
 pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a str)) -> Result<(), String> {
+    // The text may start with a byte order mark.
     let mut scanner = Scanner::new(json.trim_start_matches('\u{feff}'), Syntax::Strict, MAX_DEPTH);
     if scanner.peek() != Some(b'{') {
         return Err("it is not a JSON object".to_owned());
@@ -44,6 +46,7 @@ pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a 
 }
 
 /// The text of a value that has fields. `None` is a tombstone.
+/// `part` is the result of decoding `raw` with the Schema Registry, and is `Raw` if no schema applies.
 pub(crate) fn object_text<'a>(part: &'a Part, raw: Option<&'a [u8]>) -> Result<Option<&'a str>, String> {
     match (part, raw) {
         (Part::Undecodable(reason), _) => Err(reason.clone()),
@@ -71,12 +74,14 @@ fn unquoted(json: &str) -> Result<String, String> {
     Scanner::new(json, Syntax::Strict, MAX_DEPTH).string().map(Cow::into_owned).map_err(|error| error.to_string())
 }
 
+/// Parses a double, and fails if that would lose digits of the text.
 fn real(text: &str) -> Result<f64, String> {
     let real = text.parse::<f64>().ok().filter(|real| decimal::keeps_digits(text, *real));
     real.ok_or_else(|| "it has more digits than a double keeps".to_owned())
 }
 
 /// The value of a field in its column. `kind` is the column's type, which the first value decides if it is unknown.
+/// An error is the reason why the value does not fit the column. JSON's null has the type `Unknown`.
 pub(crate) fn of_field(json: &str, column: &Column, kind: &mut Type) -> Result<Value, String> {
     let found = Type::of_json(json);
     match (*kind, found) {
@@ -110,7 +115,8 @@ pub(crate) fn of_part(part: &Part, raw: Option<&[u8]>, kind: Type, is_key: bool)
     };
     // Among integers, one whose bytes happen to be text is an integer too.
     let integer = if kind == Type::Integer { content::integer(bytes) } else { content::binary_integer(bytes) };
-    // Read as an integer, a float or a double has a large magnitude.
+    // Read as an integer, a float or a double has a large magnitude. So a value beyond this limit is not taken as an
+    // integer. A key has no such limit.
     let limit = if bytes.len() == size_of::<f64>() { MAX_EXACT_INTEGER } else { 1 << f32::MANTISSA_DIGITS };
     match integer.filter(|integer| is_key || integer.unsigned_abs() <= limit) {
         Some(integer) => Ok(Value::Integer(integer)),

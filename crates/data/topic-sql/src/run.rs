@@ -117,6 +117,8 @@ impl Run {
             Task::Standing(_, schedule) | Task::Check(_, schedule) => Some(schedule),
             Task::Once(_) | Task::Describe(_) => None,
         };
+        // An alert reports a row only in the step in which its condition begins. Held rows wait for the end of their
+        // step, so that a step which is repeated after an outage gives no row twice.
         let alerts = schedule.filter(|_| options.is_alert).map(|schedule| Alerts::new(schedule.position.as_ref()));
         let held_rows = (schedule.is_some() && options.waits_through_outages).then(HeldRows::default);
 
@@ -124,11 +126,11 @@ impl Run {
         let session = Arc::new(Session::new(cluster, options, sender));
         let ended = on_own_thread(move || {
             if is_background {
-                // The query still works with the usual priority.
+                // A failure is ignored, because the query still works with the usual priority.
                 let _ = runtime::lower_thread_priority();
             }
             if let Err(error) = perform(&session, task) {
-                // The caller may have left.
+                // This fails only if the caller has left.
                 let _ = session.send(Err(error));
             }
         })?;
@@ -137,6 +139,7 @@ impl Run {
 
     /// The next event, or `None` after the last. It is safe to cancel.
     pub async fn next(&mut self) -> Result<Option<Event>> {
+        // An event can be dropped or held back on its way to `ready`, and can also release several others.
         while self.ready.is_empty() {
             let Some(event) = self.receive().await? else { break };
             let event = match &mut self.alerts {
@@ -151,6 +154,7 @@ impl Run {
         Ok(self.ready.pop_front())
     }
 
+    /// The next event from the query's thread, or `None` once that has ended normally.
     async fn receive(&mut self) -> Result<Option<Event>> {
         if let Some(event) = self.events.recv().await {
             return event.map(Some);
@@ -182,7 +186,7 @@ pub async fn check_syntax(text: String) -> Result<()> {
     on_own_thread(move || engine::check_syntax(&text))?.await.unwrap_or_else(|_| Err(internal_error()))
 }
 
-/// The receiver gets no value after a panic.
+/// Runs the work on a new thread, whose stack is large enough for SQLite. The receiver gets no value after a panic.
 fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<oneshot::Receiver<T>> {
     let (sender, receiver) = oneshot::channel();
     let thread = std::thread::Builder::new().name("sql-query".to_owned()).stack_size(sandbox::STACK_BYTES);
@@ -195,18 +199,22 @@ fn internal_error() -> Error {
     Error::invalid("the query has stopped because of an internal error")
 }
 
+/// Runs the task on the query's thread. Its results go to the caller as events.
 fn perform(session: &Arc<Session>, task: Task) -> Result<()> {
     session.start_run();
     match task {
         Task::Once(text) => {
             let mut engine = Engine::new(session, text)?;
+            // Binding opens the statement's topics as tables. A query that runs once has no position to resume from.
             engine.bind(&Position::default())?;
+            // The range gives the values of `:start` and `:end`, which are 1970 and now unless the options have times.
             let times_ms = session.options.times_ms();
             let end_ms = if times_ms.end == i64::MAX { session.clock.now_ms() } else { times_ms.end };
             engine.prepare()?.run(times_ms.start.max(0)..end_ms).map(drop)
         }
         Task::Standing(text, schedule) => standing::run(session, &text, &schedule),
         Task::Check(text, schedule) => standing::check(session, &text, &schedule),
+        // Opening a table reports its columns. The empty list says that no earlier run has used any field.
         Task::Describe(name) => Table::open(session, &name, &[]).map(drop),
     }
 }

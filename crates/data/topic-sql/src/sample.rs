@@ -1,4 +1,8 @@
 //! Finds a topic's fields and their types in its schemas and in a sample of its records.
+//!
+//! A *captured* topic has Debezium's change events. A value has two *layers* of fields: the outer one has its own
+//! members, and the inner one has the columns of a change event's row. A *quirk* is a type whose values SQLite compares
+//! as text, although they have other rules. Arrays of two *parts* have the key at 0 and the value at 1.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,6 +103,7 @@ impl<T: Copy + PartialEq> Shared<T> {
 }
 
 impl Sample {
+    /// Reads the newest records and the first ones of `selected`, and derives the fields from them and their schemas.
     /// `selected` are the offsets that the query will read, as far as that is known.
     pub(crate) fn take(
         session: &Session,
@@ -106,22 +111,27 @@ impl Sample {
         selected: &Ranges,
         decoder: Option<&Decoder>,
     ) -> Result<Sample> {
+        let from_end = true;
+        let from_start = false;
         let mut records = Vec::new();
         let mut has_newest = true;
-        // Compaction and aborted transactions can leave long ranges without records.
+        // Compaction and aborted transactions can leave long ranges without records, so the range grows until it has
+        // one.
         for count in [RECORDS, RECORDS * 100, i64::MAX] {
-            has_newest = read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
+            has_newest = read(session, topic, &ends(&topic.ranges, count, from_end), &mut records)?;
             if records.iter().any(|record| record.value.is_some()) {
                 break;
             }
         }
-        // Large records reach the limit before the newest ones, which have the newest schema.
+        // Large records reach the limit before the newest ones, which have the newest schema. Then shorter ranges
+        // follow, down to the last two offsets of each partition.
         for count in [RECORDS / 8, 0] {
-            has_newest = has_newest || read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
+            has_newest = has_newest || read(session, topic, &ends(&topic.ranges, count, from_end), &mut records)?;
         }
-        read(session, topic, &ends(selected, RECORDS, false), &mut records)?;
+        read(session, topic, &ends(selected, RECORDS, from_start), &mut records)?;
 
         let mut decoding = Decoding::new(session, &topic.name, decoder.cloned());
+        // The masks hide what the caller must not see.
         decoding.mask(session, &mut records)?;
 
         // The fields of a record depend on the newest schema of its type, so those come first.
@@ -132,6 +142,8 @@ impl Sample {
             let value = decoding.decode(session, record, 1)?;
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
         }
+
+        // The highest id need not be the subject's latest version, so the registry decides between several.
         let has_several_ids = sample.schemas.lock().has_several_ids();
         if has_several_ids {
             match latest_ids(session, topic)? {
@@ -142,6 +154,7 @@ impl Sample {
                 ))?,
             }
         }
+        // `first_ms` is set only for a standing query.
         if session.first_ms.load(Relaxed) > 0 && !sample.is_captured {
             sample.add_earlier_versions(session, topic, decoder)?;
         }
@@ -154,14 +167,17 @@ impl Sample {
             sample.add_parts(record, &parts);
             sample.add_value(record, &parts[1], decoding.schema_of(record, &parts[1]), &mut last_schema);
         }
+
         let surprises = sample.schemas.lock().surprises();
-        // Connect's converter numbers the columns of a table by their positions.
+        // A surprise is a change of the schema to a name that the statement has. Those of a captured table are not
+        // reported, because Connect's converter numbers the columns of a table by their positions.
         for change in surprises.into_iter().filter(|_| !sample.is_captured) {
             session.warn(format!("the schema of {} {change}", topic.name))?;
         }
         // Of several schemas with one field, the newest has the last word.
+        let is_newest = true;
         for schema in newest {
-            sample.add_declared(&schema, None, true);
+            sample.add_declared(&schema, None, is_newest);
         }
 
         if sample.values == 0 {
@@ -170,8 +186,9 @@ impl Sample {
         Ok(sample)
     }
 
-    /// A standing query must still find a renamed Protobuf field when its sample has no old record any more. After a
-    /// failure, it warns of the field that the records lack.
+    /// Adds the subject's earlier versions from the registry, for the former names of their fields. A standing query
+    /// must still find a renamed Protobuf field when its sample has no old record any more. The registry's errors are
+    /// ignored: the query then warns of the field that the records lack.
     fn add_earlier_versions(&self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
         let messages = self.schemas.lock().messages();
         let Some((registry, decoder)) = session.cluster.registry.as_ref().zip(decoder) else { return Ok(()) };
@@ -180,10 +197,13 @@ impl Sample {
         }
 
         let subject = format!("{}-value", topic.name);
-        let numbers = session.wait(async { Ok(registry.versions(&subject, false).await) })?.unwrap_or_default();
+        let include_deleted = false;
+        let numbers =
+            session.wait(async { Ok(registry.versions(&subject, include_deleted).await) })?.unwrap_or_default();
+        // The versions are taken from the newest down, without the latest one.
         for number in numbers.into_iter().rev().skip(1).take(MAX_VERSIONS) {
             let version = async {
-                let id = registry.version(&subject, Some(number), false).await.ok()?.id;
+                let id = registry.version(&subject, Some(number), include_deleted).await.ok()?.id;
                 Some((id, decoder.fetch(SchemaId::Id(id)).await.ok()?))
             };
             let Some((id, schema)) = session.wait(async { Ok(version.await) })? else { continue };
@@ -196,9 +216,11 @@ impl Sample {
         Ok(())
     }
 
+    /// The first pass over a record: it notes the value's schema, and whether the topic is captured.
     fn note_schema(&mut self, record: &ConsumerRecord, value: &Part, written: Option<&Written>) {
         let Ok(Some(text)) = row::object_text(value, record.value.as_deref()) else { return };
-        let opened = Opened::new(text, written, &self.schemas, true);
+        let may_be_captured = true;
+        let opened = Opened::new(text, written, &self.schemas, may_be_captured);
         self.note_captured(opened.is_of_captured_table());
         self.has_closed_envelopes |= self.is_untyped && written.is_none() && may_be_envelope(text);
         if let Some(schema) = &opened.schema {
@@ -206,17 +228,23 @@ impl Sample {
         }
     }
 
+    /// Notes a sign of change events. A query with untyped JSON does not open them, and only remembers that for a
+    /// warning.
     fn note_captured(&mut self, is_captured: bool) {
         self.is_captured |= is_captured && !self.is_untyped;
         self.has_closed_envelopes |= is_captured && self.is_untyped;
     }
 
+    /// Counts the types of the whole key and value, for the columns `_key` and `_value`.
     fn add_parts(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) {
         for (index, raw) in [&record.key, &record.value].into_iter().enumerate() {
+            // A filler key exists only because the topic is compacted, and is no key of the data.
             if index == 0 && reads::has_filler_key(record) {
                 continue;
             }
+            // The column's type is not known yet. With `Text`, bytes that are valid text are not taken as an integer.
             let value = row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0);
+            // Keys get a warning about their structure only if all of them are JSON objects.
             if index == 0
                 && !self.has_plain_key
                 && let Ok(Some(key)) = value.as_ref().map(Value::text)
@@ -242,7 +270,8 @@ impl Sample {
         }
     }
 
-    /// `last_schema` is that of the previous value, whose fields have been added.
+    /// Adds the fields of one value. `last_schema` is that of the previous value, whose declared fields have been
+    /// added.
     fn add_value(
         &mut self,
         record: &ConsumerRecord,
@@ -260,21 +289,24 @@ impl Sample {
         if let Some(schema) = &opened.schema
             && last_schema.replace(schema.clone()).is_none_or(|last| !Arc::ptr_eq(&last, schema))
         {
-            self.add_declared(schema, written, false);
+            let is_newest = false;
+            self.add_declared(schema, written, is_newest);
         }
 
-        // Text that turns out to be invalid must add no fields.
-        if opened.for_each_field(true, |_| {}).is_err() {
+        // Text that turns out to be invalid must add no fields, so a first pass only validates it.
+        let needs_outer = true;
+        if opened.for_each_field(needs_outer, |_| {}).is_err() {
             return;
         }
         self.objects += 1;
-        let _ = opened.for_each_field(true, |field| {
+        let _ = opened.for_each_field(needs_outer, |field| {
             // An alias makes no column of its own.
             if field.is_former {
                 return;
             }
             let Some(sampled) = self.field(field.place) else { return };
-            // A scan reports a value that cannot be read, if the query uses it.
+            // A value that cannot be read, such as Debezium's placeholder for an unchanged one, is left out. A scan
+            // reports it, if the query uses it.
             if let Ok(json) = opened.check_presence(&field).and_then(|()| field.typed()) {
                 sampled.add(&json);
             }
@@ -283,8 +315,9 @@ impl Sample {
 
     /// A schema also names the fields that no sampled record has. `is_newest` replaces what other schemas have said.
     fn add_declared(&mut self, schema: &Schema, written: Option<&Written>, is_newest: bool) {
-        // A shape lacks the properties behind a reference to another schema.
+        // A shape, the schema's tree of types, lacks the properties behind a reference to another JSON Schema.
         if let Some(Registered::Json(json_schema)) = written.map(|written| written.codec.schema()) {
+            // `*` leaves out the members of a change event, and shows the columns of its row instead.
             let is_shown = fields::row_shape(&schema.shape).is_none();
             for name in json_schema.property_names() {
                 self.field(Place { layer: Layer::Outer, name, is_shown });
@@ -293,6 +326,7 @@ impl Sample {
         let is_typed = !self.is_untyped;
         fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
+            // They therefore add no field to `*`.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
             if is_typed && (is_newest || field.column.declared.is_none()) {
                 field.column.declared = Declared::of(shape, schema.bytes);
@@ -305,8 +339,10 @@ impl Sample {
     /// double, or `/` would truncate after a restart.
     pub(crate) fn add_known(&mut self, stored: &str, kind: Type) {
         let (layer, name) = columns::parse_stored_field(stored);
+        // Without sampled values, a stored field of the inner layer is the only sign of change events.
         self.note_captured(layer == Layer::Inner && self.values == 0);
 
+        // A field that the sample lacks is added to `*`. One that it has keeps its visibility.
         let is_shown = !self.positions.contains_key(&(layer, name.to_owned()));
         let is_absent = is_shown && self.values > 0;
         let Some(field) = self.field(Place { layer, name, is_shown }) else { return };
@@ -342,6 +378,7 @@ impl Sample {
             }
         };
         let field = &mut self.fields[position];
+        // A field starts hidden, and `*` has it as soon as one place shows it.
         field.column.is_hidden &= !(place.is_shown || self.is_untyped);
         Some(field)
     }
@@ -350,11 +387,13 @@ impl Sample {
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
         let ids = latest_ids(session, topic)?.unwrap_or_default();
         let Some((id, decoder)) = ids.first().copied().zip(decoder) else { return Ok(()) };
+        // `None` selects no particular message of a Protobuf schema.
         let latest = async { Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? }) };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);
             self.note_captured(fields::row_shape(&schema.shape).is_some());
-            self.add_declared(&schema, Some(&written), false);
+            let is_newest = false;
+            self.add_declared(&schema, Some(&written), is_newest);
         }
         Ok(())
     }
@@ -367,7 +406,7 @@ impl Sample {
         [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
         columns[KEY].quirk = self.key_quirk.clone().filter(|_| !self.has_plain_key);
 
-        // `*` must show something of the values that have no fields.
+        // If only some values are objects, `*` includes `_value`, because it must show something of the others.
         let is_mixed = (1..self.values).contains(&self.objects);
         columns[VALUE].is_hidden &= !is_mixed;
         columns
@@ -375,6 +414,7 @@ impl Sample {
 }
 
 impl SampledField {
+    /// Adds one value of the field, given as its JSON text.
     fn add(&mut self, json: &str) {
         let kind = Type::of_json(json);
         if kind != Type::Unknown {
@@ -386,27 +426,29 @@ impl SampledField {
             Ok(Value::Text(text)) => self.length.add(text.chars().count()),
             _ => {}
         }
-        // A column of numbers can be forced to text.
+        // A column of numbers can be forced to text, so numbers count among the texts too.
         if matches!(kind, Type::Text | Type::Integer | Type::Real) {
             self.texts.add(json.trim_matches('"'));
         }
     }
 
+    /// The column, with the type that the sampled values and the schema give it.
     fn to_column(&self) -> Column {
         let mut column = self.column.clone();
         column.texts = self.texts.sort();
         column.unit = self.unit.get().flatten();
+        // A captured column whose texts all have one length may be a `char(n)`, whose padding comparisons must ignore.
         column.may_be_padded = column.layer == Layer::Inner && self.length.get().is_some();
         let declared = column.declared.as_ref().map_or(Type::Unknown, |declared| declared.kind);
         // The values differ from their schema if they are masked, or if nothing has checked them against a JSON Schema.
         column.kind = match (usual_type(&self.counts), declared) {
             (Type::Unknown, declared) => declared,
-            // JSON Schema's `number` also serves for ids.
+            // JSON Schema's `number` also serves for ids, so integers that a double would round stay integers.
             (Type::Integer, Type::Real) if !self.has_large_integer => Type::Real,
             (sampled, _) => sampled,
         };
 
-        // The sample may have no time, or `infinity`.
+        // The sample may have no time, or `infinity`. The schema then decides what the texts stand for.
         let declared_texts = column.declared.as_ref().and_then(|declared| declared.texts.clone());
         if declared_texts.is_some() && column.kind == Type::Text && !matches!(column.texts, Some(Sort::Time(_))) {
             column.texts = declared_texts;
@@ -420,7 +462,9 @@ impl SampledField {
 fn latest_ids(session: &Session, topic: &Topic) -> Result<std::result::Result<Vec<SchemaId>, formats::Error>> {
     let Some(registry) = &session.cluster.registry else { return Ok(Ok(Vec::new())) };
     let subject = format!("{}-value", topic.name);
-    let response = session.wait(async { Ok(registry.version(&subject, None, false).await) })?;
+    let latest_version = None;
+    let include_deleted = false;
+    let response = session.wait(async { Ok(registry.version(&subject, latest_version, include_deleted).await) })?;
 
     Ok(match response {
         Ok(latest) => {
@@ -439,11 +483,12 @@ fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<Con
     while bytes < MAX_BYTES {
         let chunk = match records.next_chunk(session) {
             Ok(Some(chunk)) => chunk,
-            // The query itself may not need the deleted records.
+            // Records that retention has just deleted only end the sample. The query itself may not need them.
             Err(error) if error.kind != ErrorKind::Deleted => return Err(error),
             _ => break,
         };
         bytes += chunk.iter().map(record_filter::reader::size).sum::<usize>();
+        // The marker with which change capture ends a read of a table is no row.
         sampled.extend(chunk.into_iter().filter(|record| reads::end_of(record).is_none()));
     }
     Ok(bytes < MAX_BYTES)
@@ -462,7 +507,7 @@ fn usual_type(counts: &BTreeMap<Type, u64>) -> Type {
 fn ends(ranges: &Ranges, records: i64, is_newest: bool) -> Ranges {
     let filled: Vec<_> = ranges.iter().filter(|(_, range)| !range.is_empty()).collect();
     let chosen: Vec<_> = filled.iter().step_by(filled.len().div_ceil(MAX_PARTITIONS).max(1)).collect();
-    // The last offset may be the marker of a transaction.
+    // The last offset may be the marker of a transaction, so each partition gets at least two.
     let span = (records / chosen.len().max(1) as i64).max(2);
     let cut = |range: &std::ops::Range<i64>| match is_newest {
         true => range.start.max(range.end.saturating_sub(span))..range.end,

@@ -38,9 +38,11 @@ pub(crate) fn heap_bytes(limits: &Limits) -> u64 {
 pub(crate) fn open(limits: &Limits) -> rusqlite::Result<Connection> {
     let has_own_limit = heap::limit_thread(heap_bytes(limits));
     let mut connection = Connection::open_in_memory()?;
+    // The process has used SQLite before, so only a limit for all its connections together is possible.
     if !has_own_limit {
         connection.pragma_update_and_check(None, "hard_heap_limit", SHARED_HEAP_BYTES as i64, |_| Ok(()))?;
     }
+    // A negative size is in KiB instead of pages.
     connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
     connection.pragma_update(None, "temp_store", "FILE")?;
 
@@ -67,6 +69,7 @@ pub(crate) fn open(limits: &Limits) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
+/// Allows only what a SELECT needs. The two denied functions could load or call native code.
 fn authorize(context: AuthContext<'_>) -> Authorization {
     match context.action {
         AuthAction::Function { function_name: "load_extension" | "fts3_tokenizer" } => Authorization::Deny,

@@ -1,4 +1,8 @@
 //! Reads a table's records, and turns those that the options select into rows.
+//!
+//! An `@latest` table has only the latest value of each key. A *captured* table has Debezium's change events. A value
+//! has two *layers* of fields: the outer one has its own members, and the inner one has the columns of a change event's
+//! row. Arrays of two *parts* have the key at 0 and the value at 1.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,6 +85,7 @@ enum Source {
 }
 
 impl<'a> Scan<'a> {
+    /// Starts a scan of the current run's offsets, within `bounds`. It decodes only what the plan and the filter use.
     pub(crate) fn new(table: &'a Table, plan: Arc<Plan>, bounds: &Bounds) -> Result<Scan<'a>> {
         let session = &table.session;
         let state = table.state.lock();
@@ -88,6 +93,7 @@ impl<'a> Scan<'a> {
         let selection = state.selection.clone();
         drop(state);
 
+        // An `@latest` table is in memory, and its scan starts before the first key.
         let source = if table.is_latest() {
             Source::Latest(None)
         } else {
@@ -99,6 +105,7 @@ impl<'a> Scan<'a> {
             Source::Topic(Records::new(session, &table.topic.name, &ranges))
         };
 
+        // An `@latest` table has all keys, however old their last records are.
         let selected_ms = if table.is_latest() { i64::MIN..i64::MAX } else { session.options.times_ms() };
         let times_ms = selected_ms.start.max(bounds.times_ms.start)..selected_ms.end.min(bounds.times_ms.end);
 
@@ -107,12 +114,15 @@ impl<'a> Scan<'a> {
             (0..columns.len()).map(|column| plan.used.iter().position(|used| *used == column)).collect();
         let used_fields = || plan.used.iter().filter(|column| **column >= FIRST_FIELD).map(|column| &columns[*column]);
         let uses_outer_fields = used_fields().any(|column| column.layer == Layer::Outer);
-        // Only its value shows that a key's last change event has deleted the row.
+
+        // Only its value shows that a key's last change event has deleted the row. A flattened event is only the row,
+        // with the field `__deleted`.
         let is_flattened = !session.options.has_untyped_json && table.position(Layer::Outer, DELETED).is_some();
         let skips_deletes = table.is_latest() && (table.is_captured || is_flattened);
         let opens_value = used_fields().next().is_some() || skips_deletes;
         let complete_columns =
             plan.used.iter().copied().filter(|column| columns[*column].layer == Layer::Inner).collect();
+        // A key or value that is forced to text is shown as its raw bytes, and needs no decoding.
         let decodes = |part: usize| {
             let is_whole_decoded = slots[KEY + part].is_some() && !columns[KEY + part].is_forced_to_text;
             is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && opens_value)
@@ -147,10 +157,13 @@ impl<'a> Scan<'a> {
         })
     }
 
+    /// The next row that the time range and the filter accept. An unreadable record fails the query, unless that skips
+    /// errors.
     pub(crate) fn next(&mut self) -> Result<Option<Row>> {
         let session = &*self.table.session;
         let options = &session.options;
         while let Some(record) = self.next_record()? {
+            // The range excludes its end, so without the `min` even an unlimited one would drop the largest timestamp.
             if !self.times_ms.contains(&record.timestamp_ms.min(i64::MAX - 1)) {
                 continue;
             }
@@ -160,6 +173,7 @@ impl<'a> Scan<'a> {
                 parts[part] = self.decoding.decode(session, &record, part)?;
             }
 
+            // The filter cannot judge a part that was not decoded, so that is a fault of the record.
             let undecodable = (0..2).find_map(|part| match &parts[part] {
                 Part::Undecodable(reason) if options.filter.reads()[part] => Some((KEY + part, reason.clone())),
                 _ => None,
@@ -178,6 +192,9 @@ impl<'a> Scan<'a> {
                 Err((column, reason)) => self.reject(&record, column, &reason)?,
             }
         }
+
+        // At its end, the scan leaves what the table's warnings need: whether it was empty, and which fields it has
+        // found.
         self.table.state.lock().has_empty_scan |= self.is_empty;
         let found = self.plan.used.iter().copied().zip(self.is_found.iter().copied());
         self.table.count_missing_fields(found, std::mem::take(&mut self.new_records));
@@ -185,6 +202,7 @@ impl<'a> Scan<'a> {
     }
 
     /// All masked values are equal, so a count, a condition or a join over them has another result than the data.
+    /// So the caller is told once about each column that has such a value.
     fn report_masks(&mut self, row: &Row) -> Result<()> {
         let table = self.table;
         for (&column, value) in self.plan.used.iter().zip(&row.values) {
@@ -197,6 +215,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
+    /// The next record of the window, after masking. It fetches further records as needed.
     fn next_record(&mut self) -> Result<Option<ConsumerRecord>> {
         let session = &*self.table.session;
         loop {
@@ -206,11 +225,14 @@ impl<'a> Scan<'a> {
             let chunk = match (&mut self.source, &self.table.latest) {
                 (Source::Topic(records), _) => records.next_chunk(session)?,
                 (Source::Latest(after), latest) => {
+                    // This enforces the query's limits, as `next_chunk` does for a topic.
                     session.check()?;
                     latest.as_ref().and_then(|latest| latest.lock().page(after, PAGE_KEYS))
                 }
             };
             let Some(mut chunk) = chunk else { return Ok(None) };
+            // The marker with which change capture ends a read of a table is no row. A filler key exists only because
+            // the topic is compacted, so it is shown as null.
             chunk.retain(|record| self.selection.contains(record) && reads::end_of(record).is_none());
             for record in chunk.iter_mut().filter(|record| reads::has_filler_key(record)) {
                 record.key = None;
@@ -242,6 +264,7 @@ impl<'a> Scan<'a> {
                 }
                 HEADERS => row::of_headers(record),
                 NEW => Value::Boolean(self.selection.is_new(record)),
+                // Fields are filled in below. A negative timestamp means that the record has none.
                 _ => Value::Null,
             });
         }
@@ -257,7 +280,8 @@ impl<'a> Scan<'a> {
             self.new_records += u64::from(self.selection.is_new(record));
             let renames = self.renames_in(record, &opened);
             match self.read_fields(&opened, &renames, &mut values) {
-                // A statement that also uses the whole value can tell such records from the others.
+                // A value that is no object has null in all fields. That is no error if the statement also uses the
+                // whole value, because it can then tell such records from the others.
                 Err((VALUE, _)) if self.slots[VALUE].is_some() && !text.trim_start().starts_with('{') => {}
                 read => read?,
             }
@@ -271,10 +295,12 @@ impl<'a> Scan<'a> {
     /// The used columns that a change event has only under other names.
     fn renames_in(&mut self, record: &ConsumerRecord, opened: &Opened<'_>) -> Vec<Rename> {
         let table = self.table;
+        // A header of each event has ids that identify its columns across renames.
         let Some(ids) = &table.column_ids else { return Vec::new() };
         let header = ColumnIds::header(record);
         let name = |column: usize| table.columns[column].field.as_deref().unwrap_or_default();
 
+        // The renames are cached for as long as the header stays the same.
         self.renames.take_if(|(known, _)| known.as_deref() != header);
         let used = &self.plan.used;
         let (_, renames) = self.renames.get_or_insert_with(|| {
@@ -286,6 +312,8 @@ impl<'a> Scan<'a> {
         renames.iter().filter(applies).cloned().collect()
     }
 
+    /// Writes the used fields of the value into `values`. `opened` is the value without its envelopes. An error has the
+    /// first column that cannot be read, or `VALUE` if the value is no valid object.
     fn read_fields(
         &mut self,
         opened: &Opened<'_>,
@@ -294,9 +322,11 @@ impl<'a> Scan<'a> {
     ) -> Result<(), (usize, String)> {
         let table = self.table;
         let mut fault = None;
-        let mut inner_fields = 0;
+        // This counts those of `complete_columns` that the record has, so that only a record with fewer needs a search.
+        let mut present_columns = 0;
         let uses_outer_fields = self.uses_outer_fields;
 
+        // `column` is `None` for a field that the sample lacked.
         let mut read_field = |field: &Field<'_>, column: Option<usize>| {
             let Some(column) = column else {
                 if self.may_be_star && field.place.is_shown {
@@ -309,8 +339,10 @@ impl<'a> Scan<'a> {
             self.is_found[slot] = true;
             let kind = &mut self.kinds[column];
             let is_written = field.place.layer == Layer::Inner && !field.is_default;
-            inner_fields += usize::from(is_written && self.complete_columns.contains(&column));
+            present_columns += usize::from(is_written && self.complete_columns.contains(&column));
 
+            // `check_presence` rejects the placeholder that Debezium writes for a large value which an update has not
+            // changed.
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
             let presence = if is_checked { opened.check_presence(field) } else { Ok(()) };
             let json = presence.and_then(|()| field.typed());
@@ -347,12 +379,13 @@ impl<'a> Scan<'a> {
             }
         });
         read.map_err(|reason| (VALUE, reason))?;
-        if inner_fields < self.complete_columns.len() {
+        if present_columns < self.complete_columns.len() {
             self.warn_of_missing_columns(opened, renames);
         }
         fault.map_or(Ok(()), Err)
     }
 
+    /// Warns once of each used column that this change event lacks, and removes it from `complete_columns`.
     fn warn_of_missing_columns(&mut self, opened: &Opened<'_>, renames: &[Rename]) {
         let table = self.table;
         let is_missing = |column: &mut usize| {
@@ -369,6 +402,7 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Warns that `*` lacks a field which the sample did not have. Only the first few such fields of a table are named.
     #[cold]
     fn warn_of_unknown_field(&mut self, opened: &Opened<'_>, name: &str) {
         let name: String = name.chars().take(MAX_NAME_CHARACTERS).collect();
@@ -382,6 +416,8 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Fails the query for an unreadable record. A query that skips errors counts the record instead, and the memory
+    /// for remembering it counts against its limit.
     fn reject(&self, record: &ConsumerRecord, column: usize, reason: &str) -> Result<()> {
         let name = &self.table.columns[column].name;
         let fault = || format!("cannot read {name} at offset {} of {}: {reason}", record.offset, record.partition);

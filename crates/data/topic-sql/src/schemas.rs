@@ -1,4 +1,7 @@
 //! The schemas of one topic's values, each with its conversion to the newest schema of its own type.
+//!
+//! A *shape* is a schema's tree of types, in the same form for all formats. Connect's *envelope* is the JSON
+//! `{"schema": …, "payload": …}`. The *sample* has the records from which a table's columns are derived.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -79,6 +82,7 @@ impl Schemas {
         Schemas { is_untyped, words, ..Schemas::default() }
     }
 
+    /// The schema of a value in the registry's wire format, from the cache or newly resolved.
     pub(crate) fn of_registered(&mut self, written: &Written) -> Arc<Schema> {
         let codec = &written.codec;
         let message = codec.message().map_or("", |message| message.full_name());
@@ -99,10 +103,12 @@ impl Schemas {
                 )
             }
             _ if codec.message().is_some() => (SchemaType::Protobuf, Some(message.to_owned())),
-            // In JSON Schema itself, a default is only a comment.
+            // In JSON Schema itself, a default is only a comment. So only a schema from Connect gets a type name, with
+            // which it is resolved against its newest version.
             _ => (SchemaType::Json, registered.record_name().filter(|_| is_from_connect)),
         };
 
+        // It was registered after all schemas of the sample, as a standing query can see.
         let is_newer = matches!(written.id, SchemaId::Id(id) if self.max_id > 0 && id > self.max_id);
         let schema = self.resolve(shape, Some(format), name, aliases, is_newer);
         self.remember(Key::Registered(written.id, message.to_owned()), Some(schema.clone()));
@@ -124,13 +130,17 @@ impl Schemas {
             return Some((schema.clone()?, rest));
         }
 
+        // The schema must be an object or `null`.
         let (json, rest) = split_envelope(text).filter(|(json, _)| json.starts_with(['{', 'n']))?;
+        let is_newer = false;
+        // An envelope has no registered format, no aliases, and no id that could show its age.
         let schema = match formats::data::json::parse_schema(&json.to_owned().into()) {
             Ok(Some(schema)) => {
                 let name = schema.name.as_deref().map(str::to_owned);
-                Some(self.resolve(connect::shape(&schema), None, name, Vec::new(), false))
+                Some(self.resolve(connect::shape(&schema), None, name, Vec::new(), is_newer))
             }
-            Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new(), false)),
+            // A null schema declares no fields.
+            Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new(), is_newer)),
             Err(_) => None,
         };
         let start = &text[..text.len() - rest.len()];
@@ -140,6 +150,8 @@ impl Schemas {
         Some((schema?, rest))
     }
 
+    /// Builds a schema with its conversion to the newest version of its type, or to itself if there is none. `format`
+    /// is `None` for an envelope, and `is_newer` says that it was registered after the sample's schemas.
     fn resolve(
         &mut self,
         shape: Shape,
@@ -152,17 +164,22 @@ impl Schemas {
         let bytes = if format == Some(SchemaType::Avro) { ByteText::Characters } else { ByteText::Base64 };
 
         let of_type = self.newest.iter().filter_map(|(age, other)| Some((age, other.version_of(type_name.as_ref()?)?)));
-        // A branch of a union could add columns to the output of a stored connector.
+        // A branch of a union could add columns to the output of a stored connector. So with untyped JSON, which such a
+        // connector keeps, no branch counts as the newest version.
         let is_branch = |newest: &Shape| !newest.name.is_empty() && format == Some(SchemaType::Avro);
         let of_type = of_type.filter(|(_, newest)| !(self.is_untyped && is_branch(newest)));
         let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
         let mut conversion = Conversion::between(&shape, newest, bytes);
+
+        // `words` has all words of the statement. Fields that the conversion repeats under another path are kept only
+        // if the statement may use them.
         let is_used = |name: &str| self.words.contains(&name.to_ascii_lowercase());
         conversion.retain_repeated_members(&is_used);
         if is_newer {
             let changes = conversion.follow_newer_schema(&is_used);
             self.changes.extend(changes.into_iter().filter(|_| !self.is_untyped).take(MAX_CHANGES));
         }
+        // With untyped JSON, only the defaults and the new names of top-level fields apply.
         let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
         Arc::new(Schema { shape, has_envelope: format.is_none(), bytes, conversion, type_name, aliases })
     }
@@ -177,6 +194,7 @@ impl Schemas {
         if schema.type_name.is_none() {
             return;
         }
+        // Without a numeric id, the record's timestamp and offset decide which schema is newer.
         let id = if let Some(SchemaId::Id(id)) = id { id } else { 0 };
         self.max_id = self.max_id.max(id);
         let age = (id, record.timestamp_ms, record.offset);
@@ -233,6 +251,7 @@ impl Schemas {
                 && *id == latest
                 && let Some(known) = self.newest.iter_mut().find(|(_, known)| known.type_name == schema.type_name)
             {
+                // No other age exceeds this one.
                 *known = ((i32::MAX, 0, 0), schema.clone());
             }
         }
@@ -245,6 +264,7 @@ impl Schemas {
         self.newest.sort_by_key(|(age, _)| *age);
         let newest = self.newest.iter().map(|(_, schema)| schema.clone()).collect();
 
+        // The older versions give each field its former names, which links a chain of renames.
         let mut versions = std::mem::take(&mut self.versions);
         versions.sort_by_key(|(age, _)| *age);
         for (_, schema) in self.newest.iter_mut().filter(|(_, schema)| schema.has_renames()) {

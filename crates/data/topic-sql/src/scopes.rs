@@ -1,4 +1,8 @@
 //! Walks the queries of a statement, and resolves their names as SQLite does.
+//!
+//! A `Term` is what is known of an expression's values. A *guard* is a call that is added to the statement to check
+//! values while it runs. A `Place` is an expression over one topic, with which an error finds the record that has a
+//! rejected value. The walk collects errors, warnings and guards as it visits each expression.
 
 use std::rc::Rc;
 
@@ -33,6 +37,7 @@ impl Named {
         Named { name: name.to_ascii_lowercase(), written: name.to_owned(), term, is_hidden: false }
     }
 
+    /// An estimate of its memory. `MAX_TEXT_BYTES` covers the text that its term may keep.
     fn bytes(&self) -> usize {
         let places: usize = self.term.places.iter().map(Place::bytes).sum();
         size_of::<Named>() + self.name.len() + self.written.len() + places + MAX_TEXT_BYTES
@@ -50,6 +55,7 @@ pub(crate) fn of_topic(columns: &[Column]) -> Columns {
     Some(columns.iter().enumerate().map(named).collect())
 }
 
+/// The columns of a table-valued function. Only those of SQLite's functions for JSON are known.
 fn of_function(name: &str) -> Columns {
     if !is_among(name, "json_each json_tree jsonb_each jsonb_tree") {
         return None;
@@ -99,6 +105,7 @@ impl<'a> Scope<'a> {
     }
 
     /// A column of its own tables. After USING, several have the name.
+    /// The term then covers the values of all of them.
     pub(crate) fn column(&self, qualifier: Option<&str>, name: &str) -> Option<Term> {
         let columns = self.qualified(qualifier).filter_map(|source| source.column(name));
         columns.map(|column| column.term.clone()).reduce(Term::or)
@@ -115,6 +122,8 @@ impl<'a> Scope<'a> {
     }
 
     /// `None` if it is not certain what the name means.
+    /// Its own columns come first, then the aliases of its result, and then the enclosing queries. A table with unknown
+    /// columns could have any name.
     pub(crate) fn resolve(&self, qualifier: Option<&str>, name: &str) -> Option<Term> {
         if self.qualified(qualifier).any(|source| source.columns.is_none()) {
             return None;
@@ -135,6 +144,8 @@ impl<'a> Scope<'a> {
         if term.is_constant || !term.places.is_empty() {
             return term.places.clone();
         }
+        // The expression may use a function's columns, such as those of `json_each`. So each topic is also tried with
+        // them.
         let mut functions = String::new();
         for source in &self.sources {
             if let SourceKind::Function(call) = &source.kind {
@@ -159,6 +170,7 @@ impl<'a> Scope<'a> {
     }
 
     /// The columns of `*` or `TABLE.*`. It adds their size to `bytes`.
+    /// `None` if a table's columns are unknown, or if `bytes` exceeds the limit.
     fn star(&self, qualifier: Option<&str>, bytes: &mut usize) -> Option<Vec<Named>> {
         let mut columns = Vec::new();
         for source in self.qualified(qualifier) {
@@ -167,6 +179,7 @@ impl<'a> Scope<'a> {
                     continue;
                 }
                 let mut column = column.clone();
+                // A shared column can have the value of either side of its join.
                 if self.sources.iter().any(|other| other.shared.contains(&column.name)) {
                     column.term = self.column(None, &column.name)?;
                 } else if let SourceKind::Topic(table, from) = &source.kind {
@@ -219,6 +232,7 @@ fn united(first: Option<Vec<Named>>, second: Option<Vec<Named>>) -> Option<Vec<N
 impl Walk<'_> {
     /// Returns the query's columns, as an enclosing query sees them.
     pub(crate) fn select(&mut self, select: &Select<'_>, outer: Option<&Scope<'_>>) -> Columns {
+        // The query was cancelled or has reached a limit.
         if (self.must_stop)() {
             return None;
         }
@@ -232,13 +246,16 @@ impl Walk<'_> {
         let is_compound = select.body.compounds.is_some();
         let mut columns = self.simple_select(&select.body.select, order, is_compound, outer);
         for compound in select.body.compounds.iter().flatten() {
+            // ORDER BY belongs to the whole compound, and was visited with its first part.
             columns = united(columns, self.simple_select(&compound.select, &[], true, outer));
         }
+        // These are the terms that name a column of the result. `simple_select` has handled the others.
         for sorted in order {
             if let Some(column) = columns.as_deref().and_then(|columns| referenced(columns, &sorted.expr)) {
                 self.use_for_order(&sorted.expr, &column.term, column.written.clone());
             }
         }
+        // LIMIT and OFFSET can use no column, so their scope is empty.
         if let Some(limit) = select.limit {
             for bound in [&limit.expr].into_iter().chain(&limit.offset) {
                 self.term(bound, &Scope::within(None));
@@ -247,13 +264,15 @@ impl Walk<'_> {
 
         self.common_tables.truncate(known_tables);
         self.depth -= 1;
-        let stored = |mut column: Named| {
+        // To the enclosing query, each result is a column. One that was an expression has no declared type.
+        let as_column = |mut column: Named| {
             column.term.column.get_or_insert(Access::Untyped);
             column
         };
-        Some(columns?.into_iter().map(stored).collect())
+        Some(columns?.into_iter().map(as_column).collect())
     }
 
+    /// Walks the tables of a WITH clause, and makes them known to the rest of the query.
     fn add_common_tables(&mut self, with: &With<'_>, outer: Option<&Scope<'_>>) {
         // A table may refer to itself or to a later one, whose columns are not known yet.
         let first = self.common_tables.len();
@@ -261,6 +280,7 @@ impl Walk<'_> {
 
         for (position, table) in with.ctes.iter().enumerate() {
             let mut columns = self.select(table.select, outer);
+            // The table has its own list of column names.
             if let Some(names) = table.columns {
                 let known = columns.filter(|columns| columns.len() == names.len());
                 let term = |at: usize| known.as_ref().map_or_else(Term::default, |columns| columns[at].term.clone());
@@ -271,6 +291,8 @@ impl Walk<'_> {
         }
     }
 
+    /// Walks one SELECT or VALUES, which may be a part of a compound such as a UNION. Returns its columns, if they are
+    /// known.
     fn simple_select(
         &mut self,
         select: &OneSelect<'_>,
@@ -293,6 +315,9 @@ impl Walk<'_> {
         }
 
         let (columns, aliases) = self.result_columns(results, &scope);
+
+        // These checks find columns that are neither grouped nor aggregated, and aliases that SQLite would take for a
+        // column. They need the scope without the aliases.
         let named_windows = windows.unwrap_or_default().iter().map(|definition| &definition.window);
         let own_order = order.iter().map(|sorted| &sorted.expr).filter(|_| !is_compound);
         let uses = having.into_iter().chain(own_order);
@@ -312,6 +337,7 @@ impl Walk<'_> {
         }
         for group in group_by.unwrap_or_default() {
             self.term(group, &scope);
+            // SQLite would group by a hidden field with the alias's name, so the column's number replaces the name.
             if let Some(number) = grouping::shadowed_alias(results, group, &scope) {
                 self.rewriter.replace(group, number.to_string());
                 self.needs_rewriting = true;
@@ -337,6 +363,7 @@ impl Walk<'_> {
     }
 
     /// Also returns those of the columns that have an alias.
+    /// The columns are `None` if a `*` covers unknown ones.
     fn result_columns(&mut self, results: &[ResultColumn<'_>], scope: &Scope<'_>) -> (Option<Vec<Named>>, Vec<Named>) {
         let mut columns = Some(Vec::new());
         let mut aliases = Vec::new();
@@ -353,6 +380,7 @@ impl Walk<'_> {
                     };
                     let mut column = Named { name, written: tree::written(expression), term, is_hidden: false };
                     self.column_bytes += column.bytes();
+                    // Beyond the limit, the column keeps its name, but nothing is known of its values.
                     if self.column_bytes > MAX_COLUMN_BYTES {
                         column.term = Term::default();
                     }
@@ -372,13 +400,16 @@ impl Walk<'_> {
 
     /// A subquery's column without an alias has its text as its name, which rewriting changes. So it gets an alias if
     /// the statement uses that name.
+    /// Returns the name, or an empty one if nothing refers to the column.
     fn keep_name(&mut self, expression: &Expr<'_>) -> String {
         let quoted = self.quoted_names.get(&tree::canonical_of(expression)).copied();
+        // At depth 1 it is a column of the final result, to which no enclosing query can refer.
         let Some(quoted) = quoted.filter(|_| self.depth > 1) else { return String::new() };
         self.rewriter.wrap(expression, "", &format!(" AS {quoted}"));
         tokens::name(quoted)
     }
 
+    /// Adds the tables of a FROM clause to the scope, and checks the columns that USING and NATURAL compare.
     fn add_sources(&mut self, from: &FromClause<'_>, scope: &mut Scope<'_>) {
         if let Some(table) = from.select {
             self.add_source(table, scope);
@@ -414,6 +445,7 @@ impl Walk<'_> {
         }
     }
 
+    /// Adds one item of a FROM clause. A table of a WITH clause hides a topic with the same name.
     fn add_source(&mut self, table: &SelectTable<'_>, scope: &mut Scope<'_>) {
         let (own_name, alias, columns, kind) = match table {
             SelectTable::Table(name, alias, _) => {
@@ -434,9 +466,12 @@ impl Walk<'_> {
                 let columns = of_function(&name);
                 (name, alias, columns, SourceKind::Function(tree::written(table)))
             }
+            // A subquery in FROM sees the enclosing queries, but not the other tables of its own clause.
             SelectTable::Select(select, alias) => {
                 (String::new(), alias, self.select(select, scope.outer), SourceKind::Query)
             }
+            // The tables of a join in parentheses enter the scope directly. Its alias is a further source, with unknown
+            // columns.
             SelectTable::Sub(from, alias) => {
                 self.add_sources(from, scope);
                 if alias.is_none() {

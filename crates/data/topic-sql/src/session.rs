@@ -87,7 +87,7 @@ impl Session {
         }
     }
 
-    /// Resets the limits and counts for a run.
+    /// Resets the limits and counts for a run, which is one execution of the statement.
     pub(crate) fn start_run(&self) {
         let now = self.clock.monotonic();
         let deadline = self.options.limits.time.map(|limit| now + limit);
@@ -136,6 +136,7 @@ impl Session {
         let is_large = values.iter().map(Value::size).sum::<usize>() > LARGE_ROW_BYTES;
         self.send(Ok(Event::Row(values)))?;
         if is_large {
+            // All slots of the channel can be reserved only when it is empty.
             let all = self.events.max_capacity();
             let taken = async { self.events.reserve_many(all).await.map(drop).map_err(|_| Error::cancelled()) };
             self.wait_for_caller(|| self.wait(taken))?;
@@ -143,7 +144,8 @@ impl Session {
         Ok(())
     }
 
-    /// SQLite turns an integer that overflows into a double, without an error.
+    /// Warns of a result beyond 64 bits, because SQLite turns an integer that overflows into a double, without an
+    /// error.
     pub(crate) fn check_magnitude(&self, real: f64) -> Result<()> {
         if real.abs() < i64::MAX as f64 || real.is_infinite() {
             return Ok(());
@@ -161,6 +163,7 @@ impl Session {
         self.send_once(text, Event::Waiting)
     }
 
+    /// Sends the event unless its text was sent before, or `MAX_WARNINGS` others were.
     fn send_once(&self, text: String, event: fn(String) -> Event) -> Result<()> {
         let mut warnings = self.warnings.lock();
         let is_new = warnings.len() < MAX_WARNINGS && warnings.insert(text.clone());
@@ -173,12 +176,13 @@ impl Session {
         if was_reported { self.send(Ok(Event::Resolved(text))) } else { Ok(()) }
     }
 
-    /// Without this, a quota looks like a slow cluster.
+    /// Reports that a quota has throttled a fetch. Without this, a quota looks like a slow cluster.
     pub(crate) fn report_throttle(&self) -> Result<()> {
         *self.throttled_at.lock() = Some(self.clock.monotonic());
         self.warn_of_wait(THROTTLED.to_owned())
     }
 
+    /// Ends that report once no fetch has been throttled for `THROTTLE_REPORT_TIME`.
     pub(crate) fn resolve_past_throttle(&self) -> Result<()> {
         let now = self.clock.monotonic();
         let ended = self.throttled_at.lock().take_if(|at| now >= *at + THROTTLE_REPORT_TIME);
@@ -208,12 +212,13 @@ impl Session {
             return Err(Error::new(ErrorKind::Disk, message));
         }
         let progress = Event::Progress { records: self.records.load(Relaxed), offsets: self.offsets.load(Relaxed) };
-        // A caller that is behind has rows to show.
+        // A full channel drops the progress, because a caller that is behind has rows to show.
         let _ = self.events.try_send(Ok(progress));
         Ok(())
     }
 
     /// Counts memory against the limit. `purpose` completes "the query needs more than … for".
+    /// The bytes stay counted even if it fails.
     pub(crate) fn reserve(&self, bytes: usize, purpose: impl FnOnce() -> String) -> Result<()> {
         let limit = self.options.limits.memory_bytes;
         if self.memory_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64 <= limit {

@@ -1,4 +1,7 @@
 //! What functions take and return. Nothing is assumed of one that is missing here, so its result gets guards.
+//!
+//! A *guard* is a call that is added to the statement to check values while it runs. A `Term` is what is known of an
+//! expression's values. In the *form* of a time as text, `0` stands for each digit.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -65,12 +68,14 @@ pub(crate) fn takes_time(name: &str, position: usize) -> bool {
 pub(crate) fn numbers_in_format(format: &str) -> Vec<bool> {
     let mut numbers = Vec::new();
     let mut characters = format.chars();
+    // `any` advances to just after the next `%`.
     while characters.any(|character| character == '%') {
         for character in characters.by_ref() {
             match character {
                 '%' => break,
-                // A width or a precision.
+                // A width or a precision comes from an argument of its own.
                 '*' => numbers.push(true),
+                // This is the length modifier of `%ld` and `%lld`, and no conversion.
                 'l' => {}
                 _ if character.is_ascii_alphabetic() => {
                     numbers.push("diuxXofeEgG".contains(character));
@@ -83,11 +88,14 @@ pub(crate) fn numbers_in_format(format: &str) -> Vec<bool> {
     numbers
 }
 
-/// With a zone, the start of a day is another instant than that day's date.
+/// Whether a call with `count` arguments gives a time as text without an offset. A third argument is a zone, with which
+/// the start of a day is another instant than that day's date.
 pub(crate) fn gives_time_without_offset(name: &str, count: usize) -> bool {
     is_among(name, "date datetime") || (is_among(name, "date_trunc time_bucket") && count == 2)
 }
 
+/// Whether the argument is a condition of `iif`. Conditions and values alternate, and a last odd argument is the
+/// default.
 pub(crate) fn takes_condition(name: &str, position: usize, count: usize) -> bool {
     is_among(name, "iif if") && position.is_multiple_of(2) && position + 1 < count
 }
@@ -98,6 +106,7 @@ pub(crate) fn passed_arguments(name: &str, count: usize) -> Vec<usize> {
     match name {
         "coalesce" | "ifnull" | "max" | "min" | "greatest" | "least" => all.collect(),
         "first_value" | "last_value" | "nth_value" | "nullif" => all.take(1).collect(),
+        // The arguments are the value, the offset and the default.
         "lag" | "lead" => all.step_by(2).collect(),
         "iif" | "if" => all.filter(|position| !takes_condition(name, *position, count)).collect(),
         _ => Vec::new(),
@@ -112,6 +121,7 @@ pub(crate) fn class_of_type(name: &str) -> Class {
     classes.into_iter().find(|(names, _)| is_among(name, names)).map_or(Class::Any, |(_, class)| class)
 }
 
+/// Whether the call's text starts with a zero-padded hour, minute, second, day or month.
 fn starts_with_two_digits(name: &str, arguments: &[Term]) -> bool {
     match (name, arguments.first().and_then(|first| first.literal.as_ref())) {
         ("strftime", Some(Value::Text(format))) => {
@@ -139,6 +149,7 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         }
         ("unhex" | "from_base64", _) => Term { is_binary: true, ..Term::default() },
         ("duration", _) => Term::of_class(Class::Number),
+        // `is_computed` marks a result of arithmetic with doubles, whose last digits are noise.
         ("abs" | "mod", _) => Term {
             is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),
             ..Term::of_class(Class::Number)

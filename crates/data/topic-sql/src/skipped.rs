@@ -23,7 +23,8 @@ pub(crate) struct Skipped {
 }
 
 impl Skipped {
-    /// A recreated topic has other records at the same offsets.
+    /// Starts a new run of the statement. If the topic's id has changed, it forgets everything, because a recreated
+    /// topic has other records at the same offsets.
     pub(crate) fn start_run(&mut self, topic_id: &str) {
         if self.topic_id != topic_id {
             *self = Skipped { topic_id: topic_id.to_owned(), ..Skipped::default() };
@@ -32,6 +33,7 @@ impl Skipped {
         }
     }
 
+    /// Notes an unreadable record, and counts it unless this run or the previous one has. `fault` describes it.
     pub(crate) fn add(&mut self, partition: i32, offset: Offset, fault: impl FnOnce() -> String) {
         let block = (partition, offset.div_euclid(BLOCK_OFFSETS));
         let bit = 1 << offset.rem_euclid(BLOCK_OFFSETS);

@@ -1,4 +1,8 @@
 //! Runs a statement after each step, over the offsets of its window. Those offsets are its only state.
+//!
+//! A *step* is a period of time, named by its end. It is *due* when the schedule's delay has passed after that. Its
+//! *window* is the time that its run reads. *Binding* opens the statement's topics as tables, and finds their columns
+//! in a sample. An `@latest` table has the latest value of each key, and no window.
 
 mod waiting;
 
@@ -66,11 +70,12 @@ pub(crate) fn check(session: &Arc<Session>, text: &str, schedule: &Schedule) -> 
     schedule.check().map_err(Error::invalid)?;
     match Standing::new(session, schedule).try_to_bind(text)? {
         (_, Some(warning)) => session.warn_of_wait(warning),
-        // An alert checks the columns of the result.
+        // Preparing reports the columns of the result, which an alert checks for `_key`.
         (engine, None) => engine.prepare().map(drop),
     }
 }
 
+/// Runs the query until it fails or is cancelled. One that waits through outages starts again from its last position.
 pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
     schedule.check().map_err(Error::invalid)?;
     let mut schedule = schedule.clone();
@@ -86,6 +91,7 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
         if error.kind != ErrorKind::Unavailable || !may_wait {
             return Err(error);
         }
+        // An outage keeps its first warning, because only the same text ends the wait later.
         let warning = reported.unwrap_or_else(|| format!("{error}; the query waits, and then runs the missed steps"));
         session.warn_of_wait(warning.clone())?;
         outage = Some(warning);
@@ -93,6 +99,7 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
     }
 }
 
+/// Binds the statement, and runs one step after the other. It returns only with an error.
 fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
     let session = standing.session;
     let schedule = standing.schedule;
@@ -101,6 +108,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
         session.max_age_ms.store(schedule.window_ms, Relaxed);
     }
 
+    // The outer loop binds again when a topic that was empty has got records, which tell its columns.
     loop {
         let engine = standing.bind(text)?;
         let mut statement = engine.prepare()?;
@@ -111,13 +119,16 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
             if standing.has_first_records(&engine.tables) {
                 break;
             }
+
             session.start_run();
             standing.scan_past(end_ms)?;
+            // An `@latest` table is brought to its state at the end of the step.
             for table in &engine.tables {
                 if let Some(latest) = &table.latest {
                     latest.lock().advance(session, &table.topic, end_ms, end_ms + schedule.delay_ms)?;
                 }
             }
+            // Each returns true after it has waited, and the same step is then tried again.
             if standing.wait_for_transactions(&engine.tables, end_ms)? || standing.wait_for_backlog(end_ms)? {
                 continue;
             }
@@ -173,6 +184,8 @@ struct Followed {
 
 impl Followed {
     /// Looks up the offsets again.
+    /// A topic that was created again is read from its start, and so is a new partition. A truncated one fails the
+    /// query.
     fn refresh(&mut self, session: &Session) -> Result<()> {
         let topic = self.topic.refreshed(session)?;
         if topic.id != self.topic.id {
@@ -205,6 +218,8 @@ impl<'a> Standing<'a> {
         let resumed = schedule.position.as_ref().map(|position| position.end_ms);
         // The steps that are not due yet can still get punctual records, which would be late for any later first step.
         let start_ms = resumed.or(schedule.from_ms).unwrap_or_else(|| session.clock.now_ms() - schedule.delay_ms);
+        // This is the start of the first step, which counts as the end of the last one that has run. The clamp leaves
+        // room for the arithmetic of times.
         let end_ms = step_end_ms(start_ms.clamp(0, i64::MAX / 2), schedule.every_ms) - schedule.every_ms;
         Standing {
             session,
@@ -221,6 +236,7 @@ impl<'a> Standing<'a> {
     }
 
     /// A fetch from a topic that was created again looks like one of deleted records, but a new run can continue.
+    /// So this turns such an error into `Unavailable`, after which `run` may start again.
     fn explain(&self, error: Error) -> Error {
         if error.kind != ErrorKind::Deleted {
             return error;
@@ -238,7 +254,7 @@ impl<'a> Standing<'a> {
         error
     }
 
-    /// Also returns a warning if the statement names a field that a topic without records may still get.
+    /// Binds and checks the statement. Returns a warning too if it names a field that an empty topic may still get.
     fn try_to_bind(&self, text: &str) -> Result<(Engine, Option<String>)> {
         let session = self.session;
         session.start_run();
@@ -251,8 +267,11 @@ impl<'a> Standing<'a> {
             Err(error) => return Err(error),
         };
 
+        // These checks reject a statement that would repeat rows in overlapping windows, or that asks for records from
+        // before its window. `doubt_ages` only warns, for such a bound on a field.
         windows::check_overlap(text, self.schedule).map_err(Error::invalid)?;
-        // The timestamps of an `@latest` table can be of any age. Its columns in use are known only after binding.
+        // The timestamps of an `@latest` table can be of any age, so a query that may use them is exempt. Its columns
+        // in use are known only after a complete binding.
         if !engine.tables.iter().any(|table| table.is_latest() && (warning.is_some() || table.uses_timestamp())) {
             windows::check_ages(text, self.schedule).map_err(Error::invalid)?;
         }
@@ -268,6 +287,7 @@ impl<'a> Standing<'a> {
         let mut waiting: Option<String> = None;
         loop {
             let (engine, warning) = self.try_to_bind(text)?;
+            // If the reason for the wait has changed, the old warning ends and the new one is reported.
             if warning != waiting {
                 waiting.take().map_or(Ok(()), |text| session.resolve(text))?;
                 warning.clone().map_or(Ok(()), |text| session.warn_of_wait(text))?;
@@ -279,7 +299,8 @@ impl<'a> Standing<'a> {
             self.skip_to_first_record(&engine.tables)?;
             self.follow(&engine.tables)?;
             self.scan_past(self.end_ms)?;
-            self.report(&engine.tables, None)?;
+            let no_window = None;
+            self.report(&engine.tables, no_window)?;
             if waiting.is_none() {
                 return Ok(engine);
             }
@@ -318,6 +339,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Finds the first offsets of the tables that are not followed yet.
+    /// They come from the stored position, or else from the start of the first window.
     fn follow(&mut self, tables: &[Arc<Table>]) -> Result<()> {
         for table in tables.iter().filter(|table| !table.is_latest()) {
             if let Some(followed) = self.topics.get_mut(&table.name) {
@@ -326,6 +348,7 @@ impl<'a> Standing<'a> {
                 continue;
             }
             let topic = table.topic.clone();
+            // `history` reaches from the first record of the first window to the end of each partition.
             let mut history = topic.ranges.clone();
             topic.skip_before(self.session, &mut history, self.window_start_ms())?;
 
@@ -335,6 +358,7 @@ impl<'a> Standing<'a> {
                 warn_of_recreation(self.session, &topic)?;
             }
             let mut split_step = None;
+            // The steps have another length than before, so the first one starts before the stored position.
             if stored.is_some() && !is_recreated && self.resumed.end_ms > self.end_ms {
                 let mut ranges = topic.ranges.clone();
                 topic.skip_before(self.session, &mut ranges, self.end_ms)?;
@@ -347,6 +371,8 @@ impl<'a> Standing<'a> {
             }
             let has_grown = self.schedule.window_ms > self.resumed.window_ms;
             let steps = |(partition, history): (i32, Range<Offset>)| {
+                // The cases are a table without a stored position, a stored partition with a longer or an unchanged
+                // window, and a partition or topic that is newer than the position.
                 let mut steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
                     None => Steps::new(history),
                     Some(Some(window)) if has_grown => {
@@ -358,6 +384,8 @@ impl<'a> Standing<'a> {
                 };
                 steps.reads_all = reads_all;
                 if stored.is_none() {
+                    // The records behind an open transaction also existed before the query, so they are no late
+                    // arrivals.
                     steps.held_back_end = topic.held_back.get(&partition).copied().unwrap_or(0);
                 }
                 (partition, steps)
@@ -369,7 +397,8 @@ impl<'a> Standing<'a> {
         Ok(())
     }
 
-    /// Steps whose records are deleted look like steps without records. `history` starts at the first window.
+    /// Warns if retention may have deleted records of the first steps, which would look like steps without records.
+    /// `history` starts at the first window.
     fn warn_of_deleted_history(&self, topic: &Topic, history: &Ranges) -> Result<()> {
         let is_backfill = self.session.clock.now_ms() - self.schedule.next_due_ms(self.end_ms) >= BACKFILL_MS;
         // An older record shows that the window is complete. A partition without any is usually just idle.
@@ -386,6 +415,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Reads each partition until the timestamps show that the step was due, or to its end.
+    /// It assigns the records to steps by their timestamps, and warns of those that count in a later step.
     fn scan_past(&mut self, end_ms: i64) -> Result<()> {
         let session = self.session;
         let times = self.times();
@@ -421,6 +451,7 @@ impl<'a> Standing<'a> {
                          them in time, raise --delay, or a connector's `delay.ms`"
                     ))?;
                 }
+                // A range can end with offsets that have no record, such as transaction markers.
                 for (partition, range) in ranges {
                     partitions.entry(partition).and_modify(|steps| steps.scanned = range.end);
                 }
@@ -430,14 +461,17 @@ impl<'a> Standing<'a> {
     }
 
     /// Gives the tables the offsets of a window. Returns whether it has none.
+    /// A *cut* divides a partition's records into those up to a step and the later ones.
     fn select(&self, tables: &[Arc<Table>], window_ms: &Range<i64>) -> bool {
         let mut is_empty = true;
         for table in tables {
+            // An `@latest` table is not followed.
             let Some(followed) = self.topics.get(&table.name) else { continue };
             let split = followed.split_step.as_ref().filter(|(start_ms, _)| *start_ms == window_ms.start);
             let mut selection = Selection::default();
             for (partition, steps) in &followed.partitions {
                 let mut cuts = steps.cuts(window_ms, self.end_ms);
+                // A split step also has the records from its start on that the stored position has passed.
                 if let Some(range) = split.and_then(|(_, ranges)| ranges.get(partition)) {
                     cuts.start.boundary = cuts.start.boundary.min(range.start);
                 }
@@ -454,12 +488,15 @@ impl<'a> Standing<'a> {
     }
 
     /// Returns the end of the last step that need not run.
+    /// Call it after the step that ends at `end_ms` had neither records nor rows.
     fn skip_empty_steps(&self, tables: &[Arc<Table>], end_ms: i64, uses_time: bool) -> Result<i64> {
         // A new value of an `@latest` table can give an empty window a row.
         let changes = tables.iter().filter_map(|table| table.latest.as_ref()?.lock().next_change_ms());
         let every_ms = self.schedule.every_ms;
         let last_unchanged = changes.map(|time_ms| end_ms.max(step_end_ms(time_ms, every_ms) - every_ms));
         let last_ms = last_unchanged.fold(self.last_empty_step(end_ms), i64::min);
+        // A statement that uses the time may have rows even for an empty window, so it runs for each unless they are
+        // too many.
         if uses_time && (last_ms - end_ms) / every_ms <= MAX_EMPTY_STEPS {
             return Ok(end_ms);
         }
@@ -472,10 +509,13 @@ impl<'a> Standing<'a> {
 
     /// After an empty window without rows, the following empty ones of the past are skipped. A query that starts a
     /// year ago would otherwise run millions of times.
+    /// Returns the end of the last step that is certainly empty.
     fn last_empty_step(&self, end_ms: i64) -> i64 {
         let every_ms = self.schedule.every_ms;
         let all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
         let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms, self.times()));
+        // The skip stops at the first step that may have records, that was not due when the offsets were looked up, or
+        // for which producers may still deliver records after an outage.
         let next_unseen =
             self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
         let next_with_backlog = self.backlog_start_ms().map(|start_ms| step_end_ms(start_ms, every_ms));
@@ -486,6 +526,8 @@ impl<'a> Standing<'a> {
             .map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
     }
 
+    /// Sends the position from which the query would resume, and forgets the steps before the next window. `window_ms`
+    /// is that of the step which has just run, or `None` if only the position is new.
     fn report(&mut self, tables: &[Arc<Table>], window_ms: Option<Range<i64>>) -> Result<()> {
         let start_ms = self.window_start_ms();
         let end_ms = self.end_ms;
@@ -498,6 +540,7 @@ impl<'a> Standing<'a> {
         for table in tables {
             let stored = position.topics.entry(table.name.clone()).or_default();
             let used_fields = table.used_fields();
+            // An incomplete binding knows no used fields, and must not erase the stored ones.
             if !used_fields.is_empty() {
                 stored.fields = used_fields;
             }

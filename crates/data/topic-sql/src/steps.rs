@@ -179,6 +179,7 @@ impl Steps {
     pub(crate) fn window(&self, start_ms: i64, end_ms: i64, max_steps: usize) -> Window {
         let within: Vec<_> =
             self.starts.iter().filter(|(time_ms, _)| (start_ms + 1..=end_ms).contains(time_ms)).collect();
+        // A long window keeps only every nth step, so that the position fits into one record.
         let steps = within.iter().step_by(within.len().div_ceil(max_steps).max(1)).map(|step| **step).collect();
         let reported = self.reported(end_ms);
         let offsets = self.offset_after(start_ms)..reported.boundary;
@@ -188,18 +189,22 @@ impl Steps {
         // Merged steps share the last horizon. That is exact for all records that were not late.
         let merge = |merged: &[(i64, Offset)]| (merged[0].0, merged[merged.len() - 1].1);
         let mut horizons: Vec<_> = needed.chunks(needed.len().div_ceil(max_steps).max(1)).map(merge).collect();
+        // After a change of the steps' length, the stored position can be later than `end_ms`. The last horizon keeps
+        // that time for the next restart.
         if reported.time_ms > end_ms && horizons.last().is_some_and(|(time_ms, _)| *time_ms < reported.time_ms) {
             horizons.push((reported.time_ms, reported.horizon));
         }
         Window { offsets, steps, horizons }
     }
 
-    /// An offset that the partition has had.
+    /// The highest end offset that the partition is known to have had. A lower end means that it was truncated.
     pub(crate) fn known_end(&self) -> Offset {
         self.scanned.max(self.history_end).max(self.horizons.back().map_or(0, |(_, horizon)| *horizon))
     }
 
     /// The step of a record that was reported before the restart.
+    /// That is the step of its timestamp, `own_end_ms`, but no earlier than the stored step before its offset. It is
+    /// before the next stored step, and before the first step that has not run.
     fn reported_step(&self, offset: Offset, own_end_ms: i64, times: Times) -> i64 {
         let steps = &self.resumed.steps;
         let next = steps.partition_point(|(_, first_offset)| *first_offset <= offset);
@@ -208,6 +213,7 @@ impl Steps {
         own_end_ms.min(latest_ms).max(earliest_ms).min(times.open_end_ms - times.every_ms)
     }
 
+    /// Assigns the partition's next record to a step, and extends a horizon if the record is a straggler.
     pub(crate) fn add(&mut self, offset: Offset, timestamp_ms: i64, times: Times) {
         assert!(offset >= self.scanned, "records are added in the order of their offsets");
         self.scanned = offset + 1;
@@ -216,15 +222,19 @@ impl Steps {
         // from it on, in the position for years.
         let is_future = timestamp_ms > times.now_ms + MAX_CLOCK_SKEW_MS;
         let own_end_ms = if is_future { i64::MIN } else { step_end_ms(timestamp_ms, times.every_ms) };
+        // The record was reported before the restart, so it must not become new again.
         if offset < self.resumed.offsets.end {
             self.start_step(self.reported_step(offset, own_end_ms, times), offset);
             return;
         }
 
+        // A record that existed before the query may belong to a step before the first one. Any other joins the open
+        // step at the earliest.
         let is_history = offset < self.history_end.max(self.held_back_end);
         let first_open_ms = if is_history && !self.reads_all { i64::MIN } else { times.open_end_ms };
         // After several changes of the steps' length, even the open step can end before the stored position.
         let first_open_ms = first_open_ms.max(step_end_ms(self.resumed_ms, times.every_ms));
+        // The record is also too late for the steps that were due when an earlier record of the partition was written.
         let end_ms = own_end_ms.max(first_open_ms).max(times.first_open_at(self.max_timestamp_ms));
         self.start_step(end_ms, offset);
         if is_future {
@@ -236,9 +246,11 @@ impl Steps {
         if self.horizons.back().is_some_and(|(_, horizon)| offset < *horizon) {
             return;
         }
+        // A negative timestamp means that the record has none.
         let is_late = timestamp_ms >= 0 && end_ms > own_end_ms;
         self.has_late_history |= is_late && is_history;
         self.has_late_arrival |= is_late && !is_history;
+        // The record is a straggler. Its horizon also holds for the later steps, so it replaces theirs.
         if self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms) {
             self.horizons.truncate(self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms < end_ms));
             self.horizons.push_back((end_ms, offset + 1));
@@ -260,6 +272,8 @@ impl Steps {
     /// The end of the first step that may have records after an empty window that ends at `end_ms`. `None` if the
     /// partition was read to its end, and has none.
     pub(crate) fn next_after(&self, end_ms: i64, times: Times) -> Option<i64> {
+        // The candidates are the next step with a first record, the next with stragglers, and the first that records
+        // beyond `scanned` can still join.
         let started = self.first_after(end_ms).map(|(next_end_ms, _)| next_end_ms);
         let with_stragglers = self.horizons.iter().map(|(next_end_ms, _)| *next_end_ms).find(|next| *next > end_ms);
         let unread = self.is_past(end_ms, times).then(|| times.first_open_at(self.max_timestamp_ms));
@@ -275,11 +289,13 @@ impl Steps {
         }
     }
 
-    /// After a change of the steps' length, the last step that has run may have ended later than `end_ms`.
+    /// The cut of the records that the steps up to `end_ms` have reported. After a change of the steps' length, the
+    /// last step that has run may have ended later than that.
     fn reported(&self, end_ms: i64) -> Cut {
         self.cut(end_ms, end_ms.max(self.resumed_ms))
     }
 
+    /// The cut after the step that ends at `end_ms`, with the stragglers that have a timestamp before `time_ms`.
     fn cut(&self, end_ms: i64, time_ms: i64) -> Cut {
         let boundary = self.offset_after(end_ms);
         let count = self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms <= time_ms);

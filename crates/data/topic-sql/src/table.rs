@@ -1,4 +1,7 @@
 //! A topic as a table: its columns, the offsets that the current run reads, and its uses in the statement.
+//!
+//! A *run* is one execution of the statement, which a *standing* query repeats after each step of time. An `@latest`
+//! table has only the latest value of each key. A *plan* has the columns and the conditions of one use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,6 +94,7 @@ pub(crate) enum Rows<'a> {
 }
 
 impl Table {
+    /// Looks up the topic, derives its columns from a sample of its records, and reports them to the caller.
     /// `known_fields` are those that an earlier run of a standing query has used.
     pub(crate) fn open(session: &Arc<Session>, name: &str, known_fields: &[(String, Type)]) -> Result<Table> {
         let topic_name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
@@ -106,12 +110,14 @@ impl Table {
         topic.skip_before(session, &mut ranges, first_ms)?;
 
         let decoder = session.cluster.registry.clone().map(Decoder::new);
+        // An `@latest` table reads the whole topic, wherever the query starts.
         let mut sample =
             Sample::take(session, &topic, if is_latest { &topic.ranges } else { &ranges }, decoder.as_ref())?;
         for (field, kind) in known_fields.iter() {
             sample.add_known(field, *kind);
         }
         let columns = sample.columns(&session.options.text_columns);
+        // The table has only the columns that every table has.
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
             session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
         }
@@ -135,7 +141,7 @@ impl Table {
             has_values: sample.values > 0,
             schemas: sample.schemas,
             is_captured: sample.is_captured,
-            // A standing query can meet the first rename later.
+            // A standing query can meet the first rename later, so a table of change events always gets column ids.
             column_ids: sample.column_ids.or_else(|| sample.is_captured.then(ColumnIds::default)),
             has_closed_envelopes: sample.has_closed_envelopes,
             decoding_failure: sample.failure,
@@ -157,12 +163,15 @@ impl Table {
         self.positions[layer as usize].get(field).copied()
     }
 
-    /// Returns the plan's number.
+    /// Stores a plan that SQLite considers, and returns its number. It warns if a used column has the name of a field
+    /// that is in another column.
     pub(crate) fn add_plan(&self, plan: Plan) -> Result<usize> {
         if self.is_latest() && plan.used.contains(&NEW) {
             return Err(Error::invalid(format!("{} has current values, so it has no _new", self.name)));
         }
         for column in plan.used.iter().map(|position| &self.columns[*position]) {
+            // The twin is a field whose column got another name, because it differs from this one only in case, or is
+            // inside the envelope whose member this one is.
             let is_twin = |other: &&Column| {
                 other.name != column.name
                     && other.field.as_ref().is_some_and(|field| field.eq_ignore_ascii_case(&column.name))
@@ -186,6 +195,7 @@ impl Table {
     }
 
     /// The error for one of a statement's `names` that is exactly that of a field, while SQLite reads another field.
+    /// That happens if two fields differ only in case.
     pub(crate) fn misread_field(&self, names: &BTreeSet<String>) -> Option<String> {
         let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|usage| usage.plan.used.clone()).collect();
         for read in used.into_iter().map(|position| &self.columns[position]).filter(|column| column.field.is_some()) {
@@ -231,6 +241,7 @@ impl Table {
             Some(latest) => {
                 let mut latest = latest.lock();
                 if !is_standing {
+                    // A query that runs once reads the topic to its end, with no step to stop at.
                     latest.update(&self.session, &self.topic, i64::MAX)?;
                 }
                 self.state.lock().topic_id.clone_from(&latest.topic_id);
@@ -242,6 +253,7 @@ impl Table {
         let bytes_before = state.skipped.bytes();
         state.skipped.start_run(&state.topic_id);
         self.session.release(bytes_before - state.skipped.bytes());
+        // A use keeps its first arguments only together with its index.
         for used in state.uses.iter_mut().filter(|used| has_changed || used.index.is_none()) {
             used.first_arguments = None;
             self.drop_index(used);
@@ -257,14 +269,15 @@ impl Table {
     pub(crate) fn count_missing_fields(&self, found: impl Iterator<Item = (usize, bool)>, records: u64) {
         let counts = &mut self.state.lock().records_without_field;
         for (position, is_found) in found.filter(|(position, _)| *position >= FIRST_FIELD) {
-            // The whole sample has lacked such a field.
+            // If the whole sample has lacked the field, one more record without it is enough for the warning.
             let start = if self.columns[position].is_absent { MAX_RECORDS_WITHOUT_FIELD - 1 } else { 0 };
             let count = counts.entry(position).or_insert(start);
             *count = if is_found { 0 } else { *count + records };
         }
     }
 
-    /// A producer may rename or drop a field while a standing query runs, and an alert on it would never fire again.
+    /// Warns while the recent records lack a used field, and ends that warning when it returns. A producer may rename
+    /// or drop a field while a standing query runs, and an alert on it would never fire again.
     pub(crate) fn report_missing_fields(&self) -> Result<()> {
         let counts = self.state.lock().records_without_field.clone();
         for (position, count) in counts {
@@ -297,7 +310,8 @@ impl Table {
         self.latest.as_ref()?.lock().held_back_since_ms()
     }
 
-    /// A start or an end applies to every table, so it can empty the one in which a join looks values up.
+    /// Warns if the query's time range has left this table empty. A start or an end applies to every table, so it can
+    /// empty the one in which a join looks values up.
     pub(crate) fn warn_if_left_out(&self) -> Result<()> {
         let options = &self.session.options;
         let has_range = (options.from.is_some() || options.to.is_some()) && !self.is_latest();
@@ -311,12 +325,16 @@ impl Table {
     }
 
     /// The first scan of a use reads the topic. If SQLite asks again, the rows are indexed in memory.
+    /// `number` is that of the plan, and `arguments` are the values of its conditions.
     pub(crate) fn rows(&self, number: usize, arguments: Vec<Value>) -> Result<(Arc<Plan>, Rows<'_>)> {
         let mut state = self.state.lock();
         let used = &mut state.uses[number];
         let plan = used.plan.clone();
-        let bounds = plan.bounds(&arguments, &[]);
+        let none_ignored: &[bool] = &[];
+        let bounds = plan.bounds(&arguments, none_ignored);
 
+        // The index is limited only by the arguments that have been the same in all scans. A join's values vary from
+        // the start. If another one changes, the index lacks rows and must be read again.
         if let Some(first) = &used.first_arguments {
             let varying = used.varying.get_or_insert_with(|| plan.join_arguments());
             let mut is_outdated = false;
@@ -352,7 +370,7 @@ impl Table {
     }
 }
 
-/// A standing query that binds its statement again keeps its session.
+/// Releases the table's memory, because a standing query that binds its statement again keeps its session.
 impl Drop for Table {
     fn drop(&mut self) {
         for used in self.state.lock().uses.iter_mut() {

@@ -1,4 +1,7 @@
 //! What is known of an expression's values before the query runs. The default knows nothing, and so gets every guard.
+//!
+//! A *guard* is a call that is added to the statement to check values while it runs. The *sample* has the records from
+//! which a table's columns are derived. A *place* is where an error searches for the record with a rejected value.
 
 use std::sync::Arc;
 
@@ -104,6 +107,7 @@ impl Term {
         Term { sort: Some(Sort::Number(scale)), unit: Some(unit), ..Term::of_class(Class::Number) }
     }
 
+    /// The term of a literal. Of a very long string, it keeps only that it is constant text.
     pub(crate) fn of_literal(value: Value) -> Term {
         let (sort, class) = match &value {
             Value::Boolean(_) => (Some(Sort::Boolean), Class::Integer),
@@ -137,6 +141,8 @@ impl Term {
             _ => Access::Typed,
         };
         let sort = Sort::of_column(column);
+        // The sample has no values, or only numbers as text of one length. Later values may sort differently, so the
+        // run watches them.
         let is_watched = matches!(sort, None | Some(Sort::Digits(Some(_)))) && column.name.len() <= MAX_TEXT_BYTES;
         Term {
             sort,
@@ -176,6 +182,8 @@ impl Term {
 
     /// The same values, after a function has passed them on.
     pub(crate) fn passed_on(self) -> Term {
+        // A function's result is no literal. It keeps the origin of a column only if its class is unknown, as that of a
+        // nested value is.
         let origin = if self.class == Class::Any { self.origin } else { Origin::Computed };
         let origin = if origin == Origin::Literal { Origin::Computed } else { origin };
         Term { origin, literal: None, column: None, has_time_collation: false, ..self }
@@ -186,9 +194,12 @@ impl Term {
         terms.into_iter().reduce(Term::or).unwrap_or_default()
     }
 
+    /// What holds for a value that is one of the two. A guarantee, such as `is_constant`, needs both. A hazard, such as
+    /// `is_opaque`, needs only one.
     pub(crate) fn or(self, other: Term) -> Term {
         // A literal is usually a default, and the other term says what the values mean.
         let (main, other) = if self.literal.is_some() && !other.is_null() { (other, self) } else { (self, other) };
+        // A null adds no values. But beside one, a literal is not the only possible value.
         if other.is_null() {
             return if main.literal.is_some() && !main.is_null() { main.passed_on() } else { main };
         }
@@ -200,6 +211,7 @@ impl Term {
         };
         let sort = match main.sort {
             sort if sort == other.sort => sort,
+            // A path with a default keeps its path, so that its values are still checked after the run.
             sort @ Some(Sort::Nested(_)) if is_default => sort,
             _ if class.is_number() => Some(Sort::Number(Scale::Other)),
             _ => None,

@@ -16,7 +16,9 @@ pub(crate) struct Texts {
 }
 
 impl Texts {
+    /// Counts a text under its kind, such as number or time. Placeholders are ignored.
     pub(crate) fn add(&mut self, text: &str) {
+        // After the sample, a text can only show that numbers have different lengths.
         if self.count >= SAMPLED_TEXTS {
             for (known, _) in &mut self.kinds {
                 Sort::add_later_text(known, text);

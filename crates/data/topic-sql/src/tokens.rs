@@ -29,9 +29,11 @@ pub(crate) fn of(text: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
     let mut start = 0;
     while let Some(rest) = text.get(start..).filter(|rest| !rest.is_empty()) {
+        // The tokenizer gives a length without a token for spaces and comments.
         let (is_token, length) = match tokenizer.split(rest.as_bytes()) {
             Ok((token, length @ 1..)) => (token.is_some(), length),
             _ if rest.starts_with("::") => (true, 2),
+            // The exceptions start a quoted text or a comment.
             _ if rest.starts_with(|first: char| first.is_ascii_punctuation() && !"'\"`[/".contains(first)) => (true, 1),
             // Such as a quote that never ends.
             _ => break,
@@ -67,6 +69,7 @@ pub(crate) fn name(text: &str) -> String {
 /// The words of a statement without their quotes and in their own case, apart from strings and new aliases.
 pub(crate) fn names(text: &str) -> BTreeSet<String> {
     let tokens = of(text);
+    // Each word is judged with the one before it. So the statement's first word, a keyword, is left out too.
     let used = tokens.windows(2).filter(|pair| !pair[0].is("AS") && !pair[1].text.starts_with('\''));
     used.map(|pair| unquoted(pair[1].text)).collect()
 }

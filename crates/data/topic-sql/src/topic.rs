@@ -31,7 +31,9 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// `None` if the topic does not exist.
+    /// Otherwise it has the current offsets of the partitions that the options select.
     pub(crate) fn find(session: &Session, name: &str) -> Result<Option<Topic>> {
+        // SQL allows table names that no topic can have.
         if types::validate_topic_name(name).is_err() {
             return Ok(None);
         }
@@ -51,15 +53,16 @@ impl Topic {
 
         let name: Arc<str> = name.into();
         // In this order no start is beyond its end, unless retention has passed it.
-        // A start is the same at both isolation levels, but brokers take a `read_committed` request for it as the sign
-        // of a running table service.
+        // A start is the same at both isolation levels. But brokers take a `read_committed` request for it as the sign
+        // that the service which writes Iceberg tables is running, so a query must not send one.
         let starts = list(session, &name, partitions, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted)?;
-        let written = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
-        let ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
-        let held_back = written.into_iter().filter(|(partition, end)| ends.get(partition) < Some(end)).collect();
+        let high_watermarks = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
+        let stable_ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
+        let held_back =
+            high_watermarks.into_iter().filter(|(partition, end)| stable_ends.get(partition) < Some(end)).collect();
         let range = |partition: &i32| {
             let start = starts.get(partition).copied().unwrap_or(0);
-            (*partition, start..ends.get(partition).copied().unwrap_or(0).max(start))
+            (*partition, start..stable_ends.get(partition).copied().unwrap_or(0).max(start))
         };
         let ranges = partitions.iter().map(range).collect();
         Ok(Some(Topic { name, id: described.id.to_string(), ranges, held_back }))
@@ -76,7 +79,7 @@ impl Topic {
         self.held_back.contains_key(&partition) && self.ranges.get(&partition).is_some_and(|range| range.end < end)
     }
 
-    /// False also if the caller may not know.
+    /// Whether `cleanup.policy` includes `compact`. It is false also if the caller may not read the configuration.
     pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
         let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());
         let mut entries = session.wait(async { Ok(request.await) })?.into_values().flatten().flatten();
@@ -93,6 +96,7 @@ impl Topic {
     }
 
     /// Moves the start of each range to the first record with this timestamp or a later one.
+    /// A range without such a record becomes empty.
     pub(crate) fn skip_before(&self, session: &Session, ranges: &mut Ranges, time_ms: i64) -> Result<()> {
         if time_ms <= 0 {
             return Ok(());
@@ -119,6 +123,7 @@ fn list(
     Ok(found.into_iter().filter_map(|(partition, listed)| Some((partition, listed.offset?))).collect())
 }
 
+/// Sends ListOffsets for the partitions. An error in any of them fails the query.
 fn look_up(
     session: &Session,
     topic: &Arc<str>,
@@ -153,10 +158,13 @@ pub(crate) struct Records {
 
 impl Records {
     pub(crate) fn new(session: &Session, topic: &Arc<str>, ranges: &Ranges) -> Records {
+        // With `without_gaps`, a partition fails if retention has deleted records of its range, instead of skipping
+        // them.
         let mut reader = Reader::new(session.cluster.admin.clone(), topic.clone(), ISOLATION).without_gaps();
         for (partition, range) in ranges {
             reader.add(*partition, std::slice::from_ref(range));
         }
+        // The session's counts of offsets and records are the query's progress.
         session.offsets.fetch_add(count_offsets(ranges), Relaxed);
         Records { topic: topic.clone(), reader: Some(reader) }
     }
@@ -164,6 +172,7 @@ impl Records {
     /// Some more records, which may be none. `None` after the last.
     pub(crate) fn next_chunk(&mut self, session: &Session) -> Result<Option<Vec<ConsumerRecord>>> {
         let Some(reader) = &mut self.reader else { return Ok(None) };
+        // This enforces the query's limits, and reports its progress.
         session.check()?;
 
         let topic = &self.topic;
@@ -172,11 +181,13 @@ impl Records {
             loop {
                 match reader.next().await {
                     Some(Event::Record(record)) => records.push(record),
+                    // A chunk ends whenever the reader reports progress, or the end of one partition.
                     Some(Event::Progress | Event::Finished(_)) => return Ok(true),
                     None => return Ok(false),
                     Some(Event::Failed(partition, error)) => {
                         return Err(Error::of_partition(topic, partition, &error));
                     }
+                    // The reader has passed over something that it cannot read, so the result would be incomplete.
                     Some(Event::Skipped(what)) => return Err(Error::invalid(format!("cannot read {topic} at {what}"))),
                 }
             }

@@ -81,6 +81,7 @@ pub(crate) fn string(expression: &Expr<'_>) -> Option<String> {
 /// A part of a statement as people write it. The tree does not keep its spaces.
 pub(crate) fn written(node: &impl ToTokens) -> String {
     let mut text = String::new();
+    // `is_joined` says that no space follows the previous word. The start counts as an opening parenthesis.
     let mut is_joined = true;
     let mut previous = TokenType::TK_LP;
     for Word { kind, text: word, .. } in words(node) {
@@ -100,7 +101,9 @@ pub(crate) fn canonical<'a>(words: impl IntoIterator<Item = &'a str>) -> String 
     let mut kept = Vec::new();
     for word in words {
         match word {
+            // The word before a dot is a qualifier, and is dropped.
             "." => _ = kept.pop(),
+            // A string keeps its quotes and its case.
             _ if word.starts_with('\'') => kept.push(word.to_owned()),
             _ => kept.push(tokens::name(word)),
         }
@@ -124,12 +127,14 @@ struct Words(Vec<Word>);
 impl TokenStream for Words {
     type Error = Infallible;
 
+    /// Collects a word that the parser prints. `value` is the text of a name or a literal, and `None` for a keyword.
     fn append(&mut self, kind: TokenType, value: Option<&str>) -> Result<(), Infallible> {
         use TokenType::{TK_BLOB, TK_FLOAT, TK_ID, TK_STRING, TK_VARIABLE};
 
         let text = value.or(kind.as_str()).unwrap_or_default();
         let is_leaf = matches!(kind, TK_ID | TK_STRING | TK_FLOAT | TK_VARIABLE | TK_BLOB) && !text.is_empty();
         let address = is_leaf.then(|| text.as_ptr().addr());
+        // The tree has only the digits of a blob.
         let text = if kind == TK_BLOB { format!("X'{text}'") } else { text.to_owned() };
         self.0.push(Word { kind, text, address });
         Ok(())
@@ -148,6 +153,7 @@ fn spellings(words: &[Word], text: &str) -> Option<Vec<String>> {
     let mut rest = &tokens[..];
     let mut spellings = Vec::new();
     for word in words {
+        // This is the number of tokens in a spelling, if the rest of the text starts with it.
         let length = |spelling: &str| {
             let wanted = tokens::of(spelling);
             let is_equal = |(own, other): (&Token<'_>, &Token<'_>)| own.text.eq_ignore_ascii_case(other.text);
@@ -158,6 +164,7 @@ fn spellings(words: &[Word], text: &str) -> Option<Vec<String>> {
             TokenType::TK_JOIN_KW => 0,
             TokenType::TK_JOIN => rest.iter().position(|token| token.is("JOIN"))? + 1,
             _ => {
+                // The other spellings come first, because one can start with the printed word.
                 let others = OTHER_SPELLINGS.iter().filter(|(printed, _)| *printed == word.text);
                 others.map(|(_, other)| *other).chain([word.text.as_str()]).find_map(length)?
             }
@@ -197,11 +204,13 @@ impl Rewriter {
     /// `None` for an expression that consists of keywords, such as `NULL`.
     fn find(&self, expression: &Expr<'_>) -> Option<Range<usize>> {
         let words = words(expression);
+        // The expression's first name or literal has a known position, and `offset` words come before it.
         let (offset, address) = words.iter().enumerate().find_map(|(at, word)| Some((at, word.address?)))?;
         let start = self.positions.get(&address)?.checked_sub(offset)?;
         Some(start..start + words.len())
     }
 
+    /// Adds text around an expression. One that cannot be found stays as it is.
     pub(crate) fn wrap(&mut self, expression: &Expr<'_>, before: &str, after: &str) {
         if let Some(range) = self.find(expression) {
             self.words[range.start].insert_str(0, before);
@@ -209,6 +218,7 @@ impl Rewriter {
         }
     }
 
+    /// Replaces an expression. Its other words become empty instead of being removed, so that all positions stay valid.
     pub(crate) fn replace(&mut self, expression: &Expr<'_>, text: String) {
         if let Some(range) = self.find(expression) {
             self.words[range.clone()].fill(String::new());
@@ -222,8 +232,10 @@ impl Rewriter {
         let lengths: Vec<usize> = operands(expression).into_iter().map(|operand| words(operand).len()).collect();
         assert!(matches!(lengths.len(), 2 | 3), "only a binary operator and BETWEEN become calls");
 
+        // The operands are found from the end, because an operator can have several words, as `NOT BETWEEN` has.
         let mut second_start = range.end - lengths[lengths.len() - 1];
         if lengths.len() == 3 {
+            // This is the `AND`.
             self.words[second_start - 1] = ",".to_owned();
             second_start -= 1 + lengths[1];
         }

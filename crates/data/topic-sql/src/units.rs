@@ -60,7 +60,8 @@ impl Unit {
         let Value::Integer(integer) = *literal else { return None };
         let unit = Unit::of_number(integer as f64)?;
         let seconds = integer / unit.per_second() as i64;
-        // In the smaller units, many a midnight is such a multiple.
+        // A multiple of 16 MiB is likely a size. That test is skipped for the smaller units, in which many a midnight
+        // is such a multiple.
         let is_size = matches!(unit, Unit::Seconds | Unit::Milliseconds) && integer % (16 * MEBIBYTE) == 0;
         (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0 && !is_size).then_some(unit)
     }
@@ -69,6 +70,7 @@ impl Unit {
     pub(crate) fn converted(self, name: &str, other: Unit) -> String {
         match other.per_second() / self.per_second() {
             factor if factor > 1.0 => format!("{factor} * ({name})"),
+            // The `.0` keeps SQLite from dividing as integers.
             _ => format!("({name}) / {}.0", self.per_second() / other.per_second()),
         }
     }
@@ -78,7 +80,7 @@ impl Unit {
         let remedy = self.converted(name, other);
         let message = format!("{name} looks like {}, and {other_name} like {}", self.name(), other.name());
         match (self, other) {
-            // A date of birth can be that early.
+            // A date of birth can be that early, so the number may really be in milliseconds.
             (Unit::Seconds, Unit::Milliseconds) => {
                 format!("{message}; write {remedy}. If it really is a time in early 1970, write epoch_ms({name})")
             }

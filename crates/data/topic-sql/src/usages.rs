@@ -2,6 +2,14 @@
 //!
 //! Only what is known to be harmless goes without a guard. But a guard hides a column from SQLite's planner, so it is
 //! never put around one that limits a scan or that a join looks up.
+//!
+//! A *guard* is a call that is added to the statement to check or convert values while it runs. An *objection* says why
+//! a use would mislead. A *late check* is judged after a run, from all the values that it has seen. A *nested* value
+//! comes from inside a field, as with `->>`, and its type is unknown before the run.
+//!
+//! A `Term` is what is known of an expression: its `class` is certain, and its `sort` may rest on a sample. It is
+//! *opaque* if it has its own collation or is a row, so that a guard cannot compare it. Its `Access` is `Bounded` for
+//! the partition, the offset and the timestamp, whose conditions limit a scan.
 
 use sqlite3_parser::ast::{Expr, Literal, OneSelect, Operator, ResultColumn, Select};
 
@@ -25,6 +33,8 @@ pub(crate) struct Visited<'a> {
 }
 
 impl Visited<'_> {
+    /// What a guard needs to know of this operand, with the places in which to search for the record of a rejected
+    /// value.
     fn side(&self, scope: &Scope<'_>) -> Side {
         let Term { origin, unit, lacks_zone, is_json, .. } = self.term;
         let places = scope.places(self.expression, &self.term);
@@ -81,6 +91,7 @@ fn is_comparable(left: &Term, right: &Term) -> bool {
         let is_collated = left.has_time_collation || (left.column.is_none() && right.has_time_collation);
         return is_collated || !(left.is_ordered_by_time || right.is_ordered_by_time);
     }
+    // Two columns of numbers may be times in different units, and so may a known time and anything but a literal.
     let may_differ_in_unit = match (left.unit, right.unit) {
         (Some(first), Some(second)) => first != second,
         (Some(_), None) => right.literal.is_none(),
@@ -97,6 +108,7 @@ fn is_ordered_by_sample(left: &Term, right: &Term) -> bool {
 }
 
 /// Whether a value of another type or form can be meant by this literal.
+/// For example, `'1'` may mean the number, `'true'` the boolean, and a time any other form of the same instant.
 fn has_twins(literal: &Term) -> bool {
     match &literal.literal {
         Some(Value::Text(text)) => {
@@ -118,7 +130,7 @@ fn age_of(expression: &Expr<'_>) -> Option<String> {
     tree::string(age).filter(|_| is_among(name.0, "ago"))
 }
 
-/// It also finds a converted one, as in `ago('5m') / 1000`.
+/// The `AGE` of an `ago('AGE')` anywhere in the expression, as in `ago('5m') / 1000`.
 fn age_within(expression: &Expr<'_>) -> Option<String> {
     age_of(expression).or_else(|| tree::operands(expression).into_iter().find_map(age_within))
 }
@@ -128,12 +140,13 @@ fn start_of_call(guard: usize) -> String {
 }
 
 impl Walk<'_> {
-    /// Returns the start of the guard's call.
+    /// Returns the start of the guard's call, or `None` if the statement has too many guards.
     fn add_guard(&mut self, guard: Guard) -> Option<String> {
         self.number_guard(guard).map(start_of_call)
     }
 
     /// Equal guards have one number, so that equal expressions stay equal.
+    /// `None` at `MAX_GUARDS`, which marks the analysis as incomplete.
     fn number_guard(&mut self, guard: Guard) -> Option<usize> {
         let guards = &mut self.found.guards;
         if guards.len() >= MAX_GUARDS {
@@ -148,7 +161,8 @@ impl Walk<'_> {
         Some(number)
     }
 
-    /// For a call that may give numbers as text. Returns the number of its guard.
+    /// Wraps a call that may give numbers as text in a guard that notes what its texts are. Returns the number of that
+    /// guard.
     pub(crate) fn sample(&mut self, call: &Expr<'_>) -> Option<usize> {
         let number = self.number_guard(Guard::Sample(tree::written(call)))?;
         self.rewriter.wrap(call, &start_of_call(number), ")");
@@ -176,14 +190,17 @@ impl Walk<'_> {
         }
     }
 
+    /// For an operand that must be a number, since SQLite takes other text as 0. `need` says what the number is for.
     pub(crate) fn use_as_number(&mut self, operand: &Visited<'_>, need: Need, scope: &Scope<'_>) {
         let term = &operand.term;
         let is_harmless = match &need {
+            // The function is not defined for all numbers, so even a number needs a guard unless it is constant.
             Need::Argument(function) if signatures::domain(function).is_some() => {
                 term.is_constant && term.class.is_number()
             }
             // A double can be beyond the integers.
             Need::Integer => term.class == Class::Integer,
+            // The other side is a time, and this number may be a time in another unit.
             Need::Difference(..) => term.literal.is_some() && term.class.is_number(),
             _ => term.class.is_number(),
         };
@@ -198,6 +215,7 @@ impl Walk<'_> {
     }
 
     /// For the argument of a function of times. Unlike the function, a guard can name the record of a placeholder.
+    /// A placeholder is text such as `NA`. A term that lacks its zone is a function's result, and gets no guard.
     pub(crate) fn use_as_time(&mut self, operand: &Visited<'_>, function: &str, scope: &Scope<'_>) {
         if !operand.term.class.is_number() && !operand.term.is_constant && !operand.term.lacks_zone {
             self.guard_operand(operand, Guard::Time(operand.side(scope), function.to_owned()));
@@ -231,6 +249,8 @@ impl Walk<'_> {
         self.use_as_bytes(operand);
     }
 
+    /// Checks both operands of an arithmetic or bitwise operator. It also makes arithmetic with decimals exact, and
+    /// catches a division that drops a fraction.
     pub(crate) fn use_in_arithmetic(
         &mut self,
         whole: &Expr<'_>,
@@ -249,6 +269,7 @@ impl Walk<'_> {
                     Need::Difference(tree::written(other.expression), unit)
                 }
                 (Operator::Add | Operator::Subtract | Operator::Multiply | Operator::Divide, _) => Need::Number,
+                // `%` and the bitwise operators drop fractions.
                 _ => Need::Integer,
             };
             self.use_as_number(operand, need, scope);
@@ -261,6 +282,7 @@ impl Walk<'_> {
             _ => None,
         };
         if let Some(operation) = operation.filter(|_| left.term.is_decimal || right.term.is_decimal) {
+            // The guard gives the result itself, so no test follows it.
             return self.guard_operator(whole, Guard::Decimal(operation), "");
         }
 
@@ -268,6 +290,7 @@ impl Walk<'_> {
         if operator != Operator::Divide || classes.contains(&Class::Real) {
             return;
         }
+        // A division of two integers certainly truncates. With other operands, only the values can tell.
         if classes == [Class::Integer; 2] {
             self.found.warnings.push(guards::integer_division(&tree::written(whole)));
         } else {
@@ -307,19 +330,24 @@ impl Walk<'_> {
         self.found.warnings.extend(operand.objection(&Usage::AsText));
     }
 
+    /// For a value that is sorted, or ranked by `min` or `max`. Times as text get the collation of times, and an order
+    /// that may mislead gets a warning or a late check. `written` names the value in messages.
     pub(crate) fn use_for_order(&mut self, expression: &Expr<'_>, term: &Term, written: String) {
         if term.is_opaque {
             return;
         }
         self.found.warnings.extend(term.quirk.as_ref().and_then(|quirk| quirk.of_order(&written)));
+        // Nothing is known of such values before the run. The collation orders texts that are no times by their bytes.
         let may_be_time = (term.is_nested && !term.is_json) || (term.watched_column.is_some() && term.sort.is_none());
         if may_be_time || term.sampling_guard.is_some() || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
         }
+        // The sample cannot tell whether the column has numbers as text of different lengths.
         if let Some(name) = &term.watched_column {
             self.found.late_checks.push(LateCheck::ColumnOrder(name.clone(), written.clone()));
         }
         if let Some(sampling) = term.sampling_guard {
+            // This guard has no call. After a run, it judges the texts that the sampling guard has seen.
             self.number_guard(Guard::Order(sampling));
         }
         match term.operand(written) {
@@ -346,6 +374,7 @@ impl Walk<'_> {
     /// For a value that SQLite orders against a number where no guard can take the place of an operator.
     pub(crate) fn use_beside_number(&mut self, value: &Visited<'_>, number: &Visited<'_>, scope: &Scope<'_>) {
         if !value.term.class.is_number() && !value.term.is_null() {
+            // `Guard::Bound` converts the value to a number.
             self.guard_operand(value, Guard::Bound(number.side(scope), "<", value.side(scope)));
         }
     }
@@ -371,6 +400,7 @@ impl Walk<'_> {
         }
         self.add_age(left, operator, right);
         self.add_age(right, mirrored(operator), left);
+        // A guard converts the time, so comparing it with a number is no mistake.
         if is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term) {
             return false;
         }
@@ -387,6 +417,8 @@ impl Walk<'_> {
         has_objection
     }
 
+    /// Notes a lower bound of the form `left > ago('AGE')`. A standing query checks that its window reaches that far
+    /// back.
     fn add_age(&mut self, left: &Visited<'_>, operator: &str, right: &Visited<'_>) {
         if !is_among(operator, "> >=") || left.term.is_constant {
             return;
@@ -400,12 +432,16 @@ impl Walk<'_> {
     }
 
     /// For an equality that has no expression of its own. Each term has its text.
+    /// It only warns of types that SQLite compares as text, such as UUIDs.
     fn use_in_match(&mut self, [left, right]: [(&Term, &str); 2]) {
+        let is_ordered = false;
         for ((own, name), (other, _)) in [(left, right), (right, left)] {
-            self.found.warnings.extend(quirks::of_comparison(own, || name.to_owned(), false, other));
+            self.found.warnings.extend(quirks::of_comparison(own, || name.to_owned(), is_ordered, other));
         }
     }
 
+    /// For a binary comparison. It reports what is known against it, and picks a guard that leaves SQLite its scan
+    /// bounds and join lookups.
     pub(crate) fn use_in_comparison<'e>(
         &mut self,
         whole: &Expr<'_>,
@@ -425,9 +461,11 @@ impl Walk<'_> {
             let written = tree::written(whole);
             self.found.errors.push(format!("{written} compares the 1 or 0 of its first part; write a < x AND x < b"));
         }
+        // `IS TRUE` and `IS FALSE` use their operand as a condition.
         if operator.starts_with("IS") && matches!(right.term.literal, Some(Value::Boolean(_))) {
             return self.use_as_number(&left, Need::Condition, scope);
         }
+        // An equality of two JSON texts is meant as written, with the quotes of its strings.
         let is_meant_as_json = !is_ordered && is_json_text(&left.term) && is_json_text(&right.term);
         if is_meant_as_json && (left.term.is_json || right.term.is_json) {
             return;
@@ -435,6 +473,7 @@ impl Walk<'_> {
         self.open_json_string(&mut left, scope);
         self.open_json_string(&mut right, scope);
 
+        // An equality with a literal is treated as a list of one item.
         if !is_ordered && right.term.literal.is_some() {
             return self.use_in_list(left, &[right], scope);
         }
@@ -454,6 +493,8 @@ impl Walk<'_> {
 
         let is_time = is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term);
         let is_join = !is_ordered && !is_time && (left.term.column.is_some() || right.term.column.is_some());
+        // A column that limits a scan must stay bare, so the guard converts the other side. A join must stay a plain
+        // equality for its lookup, so it is checked after the run. Otherwise a guard takes the operator's place.
         if left.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
             self.guard_operand(&right, Guard::Bound(left.side(scope), plain_operator, right.side(scope)));
         } else if right.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
@@ -471,6 +512,7 @@ impl Walk<'_> {
         }
     }
 
+    /// Replaces `a < b` with a guard that gives -1, 0 or 1, followed by `< 0`.
     fn guard_comparison(
         &mut self,
         whole: &Expr<'_>,
@@ -496,7 +538,8 @@ impl Walk<'_> {
         if !matches!(other.term.column, Some(Access::Typed | Access::Bounded)) {
             self.guard_comparison(whole, left, operator, right, scope);
         } else if other.term.class == Class::Text || other.term.class == Class::Any {
-            // SQLite converts an expression to the type of a text column, but not another column.
+            // SQLite converts an expression to the type of a text column, but not another column. The unary plus makes
+            // the value an expression.
             self.rewriter.wrap(value.expression, "(+(", "))");
             self.needs_rewriting = true;
         }
@@ -506,12 +549,15 @@ impl Walk<'_> {
     pub(crate) fn use_in_query(&mut self, value: &Visited<'_>, query: &Select<'_>, column: &Named) {
         let written = [tree::written(value.expression), column.written.clone()];
         self.use_in_match([(&value.term, &written[0]), (&column.term, &written[1])]);
+        // A guard can be put around the query's result only if that is a single expression.
         let member = match &query.body.select {
             OneSelect::Select { columns: [ResultColumn::Expr(member, _)], .. } if query.body.compounds.is_none() => {
                 Some(member)
             }
             _ => None,
         };
+        // A late check needs a path. For values without one, a guard watches both sides for numbers against numbers as
+        // text.
         let is_unknown = value.term.lacks_path() || column.term.lacks_path();
         let is_converted = matches!(column.term.column, Some(Access::Typed | Access::Bounded));
         let Some(member) = member.filter(|_| is_unknown && !is_converted) else {
@@ -521,13 +567,16 @@ impl Walk<'_> {
 
         // The call also makes SQLite convert the members to the type of a column on the left.
         let Some(call) = self.add_guard(Guard::Membership(written)) else { return };
+        // The guard's last argument is the side: 1 for the right, and 0 for the left.
         self.rewriter.wrap(member, &call, ", 1)");
+        // A column that converts the members stays bare, because a guard would hide its type.
         let is_converting = value.term.class.is_number() && value.term.origin == Origin::Column;
         if !is_converting && value.term.column != Some(Access::Typed) {
             self.rewriter.wrap(value.expression, &call, ", 0)");
         }
     }
 
+    /// For `value BETWEEN low AND high`, which is checked as two comparisons. `operands` has the three in that order.
     pub(crate) fn use_between(
         &mut self,
         whole: &Expr<'_>,
@@ -551,6 +600,8 @@ impl Walk<'_> {
             return;
         }
 
+        // A column that limits a scan must stay bare, whether it is the value or a bound, so the other side gets the
+        // guard. Otherwise a guard replaces the operator, and gives 0 for a value between the bounds.
         if value.term.column == Some(Access::Bounded) {
             for (operator, bound) in doubtful {
                 self.guard_operand(bound, Guard::Bound(value.side(scope), operator, bound.side(scope)));
@@ -567,6 +618,7 @@ impl Walk<'_> {
 
     /// For `IN`, `CASE` with an operand, and `=` with a literal.
     pub(crate) fn use_in_list(&mut self, mut value: Visited<'_>, items: &[Visited<'_>], scope: &Scope<'_>) {
+        // The list has JSON text, so the value is meant to be compared with its quotes.
         if value.term.is_json && items.iter().any(|item| is_json_text(&item.term)) {
             return;
         }
@@ -575,6 +627,8 @@ impl Walk<'_> {
         }
         self.open_json_string(&mut value, scope);
 
+        // These are the literals that a value of another type or form may mean. The guard turns such a value into its
+        // literal.
         let mut literals = Vec::new();
         for item in items {
             let has_objection = self.object(&value, "=", item);
@@ -616,6 +670,7 @@ impl Walk<'_> {
             Some(Sort::Number(_)) => term.origin == Origin::Column,
             _ => term.column == Some(Access::Typed) && other.column.is_none(),
         };
+        // Without a nested value, the types are known before the run.
         if converts(left.0, right.0) || converts(right.0, left.0) || !(left.0.is_nested || right.0.is_nested) {
             return;
         }

@@ -49,7 +49,7 @@ impl Value {
     pub fn display(&self, column: &str, is_time: bool) -> Option<String> {
         let is_named_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
         match self {
-            // A difference or a sum of timestamps has no such size.
+            // The size must fit a time too, because a difference or a sum of timestamps can have such a name.
             Value::Integer(ms)
                 if (is_time || is_named_time) && Unit::of_number(*ms as f64) == Some(Unit::Milliseconds) =>
             {
@@ -67,9 +67,10 @@ impl Value {
     pub fn json(&self) -> String {
         match self {
             Value::Null => "null".to_owned(),
+            // JSON has no number for infinity.
             Value::Real(real) if real.is_infinite() => format!("\"{}\"", real_text(*real)),
             Value::Text(text) => serde_json::Value::from(text.as_str()).to_string(),
-            // Line breaks in JSON are outside of its strings.
+            // Line breaks in JSON are outside of its strings, so removing them changes no value.
             Value::Json(json) => json.split(['\n', '\r']).map(str::trim).collect(),
             Value::Bytes(bytes) => content::as_base64(bytes).to_string(),
             _ => self.text().unwrap_or_default(),
@@ -120,7 +121,7 @@ impl Value {
             ValueRef::Null => Value::Null,
             ValueRef::Integer(integer) => Value::Integer(integer),
             ValueRef::Real(real) => Value::Real(real),
-            // A cast can make text of any bytes.
+            // A cast can make text of any bytes, so text that is not UTF-8 becomes binary data.
             ValueRef::Text(bytes) => {
                 str::from_utf8(bytes).map_or_else(|_| Value::Bytes(bytes.to_vec()), |text| Value::Text(text.to_owned()))
             }
@@ -169,6 +170,7 @@ impl Output {
         for (_, value) in columns.iter().zip(&mut values).filter(|(name, _)| *name == "_timestamp") {
             let time_ms = match &*value {
                 Value::Text(text) => nanos_of(text).and_then(|nanos| i64::try_from(nanos.div_euclid(1_000_000)).ok()),
+                // A double counts only if it has the size of a time, whose unit was checked above.
                 Value::Real(real) => Unit::of_number(*real).map(|_| *real as i64),
                 _ => None,
             };
@@ -185,6 +187,8 @@ impl Output {
         Output::of_checked(columns, values, end_ms)
     }
 
+    /// Builds the record from a row whose unit of `_timestamp` has been checked. A `_timestamp` that is negative or no
+    /// integer stays a member of the value.
     fn of_checked(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
         let mut key = None;
         let mut timestamp_ms = end_ms - 1;
@@ -205,7 +209,8 @@ impl Output {
     }
 }
 
-/// Seconds would date a record in January 1970, so that retention deletes it at once.
+/// Fails if the row's `_timestamp` looks like a time in another unit than milliseconds. Seconds would date a record in
+/// January 1970, so that retention deletes it at once.
 fn check_timestamp_unit(columns: &[String], values: &[Value]) -> Result<(), Error> {
     let unit = match columns.iter().zip(values).find(|(name, _)| *name == "_timestamp") {
         Some((_, Value::Integer(integer))) => Unit::of_number(*integer as f64),

@@ -15,7 +15,7 @@ use crate::scan::Row;
 use crate::table::{Rows, Table};
 use crate::{Value, columns, topic};
 
-/// A module of this kind is a table with the module's name.
+/// Makes the table known under its name. An eponymous module is itself a table, and needs no `CREATE VIRTUAL TABLE`.
 pub(crate) fn register(connection: &Connection, table: Arc<Table>) -> rusqlite::Result<()> {
     const MODULE: Module<VirtualTable> = Module::eponymous_only_module();
     let name = table.name.clone();
@@ -41,6 +41,7 @@ unsafe impl VTab for VirtualTable {
     type Aux = AssertUnwindSafe<Arc<Table>>;
     type Cursor<'a> = Cursor<'a>;
 
+    /// Declares the columns to SQLite. `table` is the one that `register` has passed.
     fn connect(
         _: &mut VTabConnection,
         table: Option<&Self::Aux>,
@@ -54,10 +55,13 @@ unsafe impl VTab for VirtualTable {
         Ok((declaration.into(), VirtualTable { base: Base::default(), table }))
     }
 
+    /// SQLite calls this for each set of conditions that it considers, and later passes the number of the chosen plan
+    /// to `filter`. Every set gets a plan, so the result is never `false`.
     fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let table = &self.table;
         let size = topic::count_offsets(&table.state.lock().ranges);
         let number = table.add_plan(Plan::choose(info, &table.columns, size));
+        // SQLite keeps only an error's text, so `fail` stores the original in the session.
         info.set_idx_num(number.map_err(|error| table.session.fail(error))? as c_int);
         Ok(true)
     }
@@ -88,6 +92,7 @@ enum Current {
 }
 
 impl Cursor<'_> {
+    /// Starts the rows of the plan with this number, and moves to the first.
     fn start(&mut self, number: usize, arguments: &Filters<'_>) -> Result<()> {
         self.scan = Some(self.table.rows(number, arguments.iter().map(Value::of_sql).collect())?);
         self.advance()
@@ -110,6 +115,7 @@ impl Cursor<'_> {
         }
     }
 
+    /// A column's value in the current row, which has only the plan's used columns, in ascending order.
     fn value(&self, column: c_int) -> Option<&Value> {
         let slot = self.scan.as_ref()?.0.used.binary_search(&usize::try_from(column).ok()?).ok()?;
         self.row()?.values.get(slot)
@@ -133,6 +139,7 @@ unsafe impl VTabCursor for Cursor<'_> {
     fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
         // A null in place of a column that was not read would be a wrong result.
         let value = self.value(column).ok_or(rusqlite::Error::InvalidColumnIndex(column as usize))?;
+        // A late check judges these texts after the run, for example whether numbers as text were sorted wrongly.
         if let Value::Text(text) = value
             && self.is_watched[column as usize]
         {

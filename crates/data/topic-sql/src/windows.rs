@@ -14,6 +14,7 @@ pub(crate) fn uses_time(text: &str) -> bool {
 }
 
 /// Fails if each row would come again in every step while its record is in the window.
+/// A statement that uses `_new`, summarizes its window or uses the window's time is taken to be meant for that.
 pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'static str> {
     let tokens = tokens::of(text);
     let is_meant = has_name(&tokens, "_new")
@@ -29,7 +30,8 @@ pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'sta
 
 /// Fails if a lower bound on `_timestamp` asks for records from before the window.
 pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> {
-    // Binding has analyzed the same statement within the query's limits.
+    // Binding has analyzed the same statement within the query's limits, so this needs no callback that stops it. The
+    // bounds show without the topics' columns too.
     for age in Analysis::of(&dialect::translated(text), &[], &|| false).ages {
         if config::units::duration_ms(&age).is_some_and(|age_ms| age_ms > schedule.window_ms) {
             return Err(format!(
@@ -43,6 +45,7 @@ pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> 
 
 /// The warnings for such a bound on a field. It is no error, because the field may be a date of birth.
 pub(crate) fn doubt_ages(text: &str, schedule: &Schedule) -> Vec<String> {
+    // As in `check_ages`, the analysis needs no topics and no callback that stops it.
     let ages = Analysis::of(&dialect::translated(text), &[], &|| false).field_ages;
     let is_beyond = |age: &str| config::units::duration_ms(age).is_some_and(|age_ms| age_ms > schedule.window_ms);
     let warning = |(name, age): (String, String)| {
@@ -54,10 +57,12 @@ pub(crate) fn doubt_ages(text: &str, schedule: &Schedule) -> Vec<String> {
     ages.into_iter().filter(|(_, age)| is_beyond(age)).map(warning).collect()
 }
 
+/// Whether the statement has this lower-case name outside of its strings.
 pub(crate) fn has_name(tokens: &[Token<'_>], name: &str) -> bool {
     tokens.iter().any(|token| !token.text.starts_with('\'') && tokens::name(token.text) == name)
 }
 
+/// Whether the statement calls a function whose lower-case name is wanted.
 fn calls(tokens: &[Token<'_>], is_wanted: fn(&str) -> bool) -> bool {
     tokens.windows(2).any(|pair| pair[1].is("(") && is_wanted(&tokens::name(pair[0].text)))
 }

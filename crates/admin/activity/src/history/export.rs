@@ -27,14 +27,15 @@ pub const COLUMNS: [&str; 16] = [
 
 /// Takes the entries out of a history, the oldest first. A file outlives the warnings beside it, so a gap at the end
 /// stands for each thing that it lacks. `limit_note` is the cause if the query's limit has ended the search.
+/// A gap is an entry which marks that changes are or may be missing.
 pub fn take_entries(history: &mut ChangeHistory, limit_note: &str, now_ms: TimestampMs) -> Vec<Change> {
     let mut entries = std::mem::take(&mut history.changes);
     // Each node writes its own changes, so the order of the topic is not quite that of time.
     entries.reverse();
     entries.shared_sort_by_key(|entry| entry.at_ms);
 
-    let end = history.failure.as_deref().or(history.next_offset.map(|_| limit_note));
-    let causes = history.notes.iter().map(String::as_str).chain(end);
+    let early_end_cause = history.failure.as_deref().or(history.next_offset.map(|_| limit_note));
+    let causes = history.notes.iter().map(String::as_str).chain(early_end_cause);
     entries.extend(causes.map(|cause| Change::gap(cause, now_ms)));
     entries
 }

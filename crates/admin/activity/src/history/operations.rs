@@ -2,6 +2,8 @@
 //!
 //! The topic keeps each entry, because only those can be replayed. So this works for any tool, and no client can hide a
 //! change by calling it part of an operation.
+//!
+//! The entries of an operation are its *steps*. A *gap* is an entry which marks that changes are or may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +27,7 @@ pub fn operations(changes: &[Change]) -> Vec<Change> {
 /// How many of the `older` entries it takes to have all steps of the operations in `newer`. Both are ordered with the
 /// newest first.
 pub(super) fn missing_steps(newer: &[Change], older: &[Change]) -> usize {
+    // Grouping reorders the entries, so their addresses identify them and tell from which slice they come.
     let is_newer = |step: &&Change| newer.as_ptr_range().contains(&std::ptr::from_ref::<Change>(step));
     let mut needed: BTreeSet<*const Change> = BTreeSet::new();
     for steps in group(newer.iter().chain(older).rev().collect()) {
@@ -44,9 +47,12 @@ fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
     // The index of each caller's latest operation. Gaps have no caller.
     let mut latest: BTreeMap<_, usize> = BTreeMap::new();
     // The replicas with which each operation has found each partition.
+    // The key is the operation's index, the topic and the partition.
     let mut origins: BTreeMap<(usize, &str, &str), &str> = BTreeMap::new();
     for change in changes {
         let caller = (&change.user, &change.claimed_user, &change.address, change.is_gap());
+        // A cancellation, or a move back to the original replicas, starts a new operation. Combined with the first
+        // move, it would hide that move.
         let moves_back = |index: usize| {
             moves(change).any(|(key, _, after)| {
                 after == CANCELLED || origins.get(&(index, change.name.as_str(), key)) == Some(&after)
@@ -74,6 +80,7 @@ fn moves(change: &Change) -> impl Iterator<Item = (&str, &str, &str)> {
     differences.filter_map(|(key, before, after)| Some((key, before?, after?)))
 }
 
+/// Whether `next`, an entry of the same caller, belongs to the operation with these steps, which must not be empty.
 fn continues(steps: &[&Change], next: &Change) -> bool {
     let last = steps[steps.len() - 1];
     let pause_ms = next.at_ms.saturating_sub(last.at_ms);
@@ -84,23 +91,26 @@ fn continues(steps: &[&Change], next: &Change) -> bool {
 
     let is_same =
         (&last.action, &last.kind, &last.name, &last.topic) == (&next.action, &next.kind, &next.name, &next.topic);
-    let takes_several = match next.kind.as_str() {
-        // A command repeats a switch until nothing blocks it.
+    let is_repeatable = match next.kind.as_str() {
+        // A command repeats a mirror's switch, which makes its topics writable, until nothing blocks it.
         kind::MIRROR => last.outcome == outcome::UNCONFIRMED && last.after == next.after,
         _ if last.outcome != next.outcome => false,
+        // Several ACL changes, or several gaps, in quick succession are shown as one.
         kind::ACL | kind::GAP => true,
-        // One request for each broker.
+        // These two actions take one request for each broker.
         _ => matches!(next.action.as_str(), action::DISCONNECT | action::DELETE_RECORDS),
     };
-    is_same && takes_several && pause_ms <= PAUSE_MS
+    is_same && is_repeatable && pause_ms <= PAUSE_MS
 }
 
 /// Whether it moves replicas or leaders, or only throttles that.
 fn is_move(change: &Change) -> bool {
     let mut keys = change.differences().map(|(key, ..)| key).peekable();
+    // The key `…` stands for the keys that were left out of an entry that was too large.
     let only_throttles = keys.peek().is_some() && keys.all(|key| is_throttle(key) || key == "…");
     let is_step = match change.action.as_str() {
         action::REASSIGN | action::ELECT_PREFERRED => true,
+        // A request that replaces all settings may also have removed others.
         action::ALTER => only_throttles && !change.replaces_all && change.kind != kind::CONNECTOR,
         _ => false,
     };
@@ -113,26 +123,31 @@ fn is_throttle(key: &str) -> bool {
         || key == "replica.alter.log.dirs.io.max.bytes.per.second"
 }
 
+/// The single entry that stands for an operation. Parentheses mark the keys that it adds to those of the steps.
 fn combine(steps: &[&Change]) -> Change {
     let first = steps[0];
     let last = steps[steps.len() - 1];
+    // Merged gaps and the attempts of a mirror's switch repeat each other, so the last one says everything.
     if steps.len() == 1 || first.is_gap() || first.kind == kind::MIRROR {
         return last.clone();
     }
 
-    let mut all = if is_move(first) { combine_moves(steps) } else { combine_values(steps) };
+    let mut combined = if is_move(first) { combine_moves(steps) } else { combine_values(steps) };
     let duration_ms = last.at_ms.saturating_sub(first.at_ms);
     if duration_ms >= MIN_SHOWN_DURATION_MS {
-        all.after.insert("(duration)".to_owned(), format_duration(duration_ms));
+        combined.after.insert("(duration)".to_owned(), format_duration(duration_ms));
     }
-    all
+    combined
 }
 
+/// Combines steps other than moves: it numbers the ACLs, adds up the counts of a disconnect, and otherwise keeps each
+/// key's first and last value.
 fn combine_values(steps: &[&Change]) -> Change {
     let first = steps[0];
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..first.clone() };
     for (index, step) in steps.iter().enumerate() {
         for (key, before, after) in step.differences() {
+            // Different ACLs have the same key, and would replace each other without the step's number.
             let key = if first.kind == kind::ACL { format!("{key} {}", index + 1) } else { key.to_owned() };
             if first.action == action::DISCONNECT {
                 add_number(all.before.entry(key.clone()).or_default(), before);
@@ -145,6 +160,7 @@ fn combine_values(steps: &[&Change]) -> Change {
     all
 }
 
+/// Adds to a sum that is kept as text. Anything that is no number counts as 0.
 fn add_number(sum: &mut String, number: Option<&str>) {
     let parse = |text: &str| text.parse::<u64>().unwrap_or(0);
     *sum = parse(sum).saturating_add(number.map_or(0, parse)).to_string();
@@ -152,6 +168,7 @@ fn add_number(sum: &mut String, number: Option<&str>) {
 
 /// Keeps the first value before, and the last one after.
 fn add_step(all: &mut Change, key: String, before: Option<&str>, after: Option<&str>) {
+    // If an earlier step has set the key, this step's `before` is only an intermediate value.
     if let Some(before) = before.filter(|_| !all.after.contains_key(&key)) {
         all.before.entry(key.clone()).or_insert_with(|| before.to_owned());
     }
@@ -179,8 +196,10 @@ fn combine_moves(steps: &[&Change]) -> Change {
             }
         }
     }
+
     all.after.insert("(entries)".to_owned(), steps.len().to_string());
 
+    // The title depends on the topics whose replicas have moved. Without any, the steps are throttles or elections.
     let (action, kind, name) = match Vec::from_iter(topics)[..] {
         [] if only_throttles => ("throttle", kind::CLUSTER, "replicas".to_owned()),
         [] => (action::ELECT_PREFERRED, kind::CLUSTER, "leaders".to_owned()),

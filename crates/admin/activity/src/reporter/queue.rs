@@ -47,7 +47,8 @@ impl Queue {
         self.waiting.len()
     }
 
-    /// Adds a change that is shortened. At a limit, the first one that is dropped leaves a gap.
+    /// Adds a change whose texts `Change::shorten` has cut. At a limit, the first one that is dropped leaves a gap: an
+    /// entry which marks that changes are missing.
     pub(super) fn push(&mut self, change: Change) {
         if change.outcome != outcome::DENIED {
             return self.push_within(change, MAX_QUEUED_BYTES);
@@ -57,6 +58,7 @@ impl Queue {
             self.minute_start_ms = change.at_ms;
             self.denied.clear();
         }
+        // The empty name stands for all users once the map is full, which limits its size.
         let user = if self.denied.len() < MAX_DENIED_USERS { change.user.clone() } else { String::new() };
         let count = self.denied.entry(user).or_default();
         *count += 1;
@@ -71,6 +73,8 @@ impl Queue {
         }
     }
 
+    /// Appends the change unless the queue has `max_bytes` already. A run of dropped changes leaves a single gap, which
+    /// may exceed that limit.
     fn push_within(&mut self, change: Change, max_bytes: usize) {
         let fits = self.bytes < max_bytes;
         if fits {
@@ -82,11 +86,13 @@ impl Queue {
         self.ends_with_overflow = !fits;
     }
 
+    /// Gives the change a unique id, with which readers skip one that was sent twice, and queues its JSON.
     fn append(&mut self, mut change: Change) {
         change.id = format!("{:016x}-{}", self.instance, self.next_number);
         self.next_number += 1;
 
         let json = serde_json::to_vec(&change).unwrap_or_default();
+        // A batch adds two brackets.
         debug_assert!(json.len() + 2 <= MAX_BATCH_BYTES, "a shortened change fits into a batch");
         self.bytes += json.len();
         self.waiting.push_back(json);
@@ -97,6 +103,7 @@ impl Queue {
         let mut json = Vec::new();
         let mut count = 0;
         for change in &self.waiting {
+            // The two further bytes are the comma and the closing bracket.
             if count > 0 && json.len() + change.len() + 2 > MAX_BATCH_BYTES {
                 break;
             }

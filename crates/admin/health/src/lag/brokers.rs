@@ -43,6 +43,8 @@ pub async fn backlogs(
     found
 }
 
+/// The reports for each index in `wanted`. It asks all brokers, because the partition's leader and the groups'
+/// coordinators each know a part. Brokers that fail are left out.
 async fn ask(
     admin: &Admin,
     wanted: &[(TopicPartition, Offset)],
@@ -54,8 +56,10 @@ async fn ask(
         query.backlogs.push(BacklogQuery { topic, partition: key.partition, from: *from, gap_bytes });
     }
     let mut request = DescribeActivityRequest::default();
+    // Despite its name, this field carries every kind of `ActivityQuery`, as JSON.
     request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
-    let nodes = admin.describe_cluster(false).await.map(|cluster| cluster.nodes).unwrap_or_default();
+    let include_fenced = false;
+    let nodes = admin.describe_cluster(include_fenced).await.map(|cluster| cluster.nodes).unwrap_or_default();
     let brokers: Vec<NodeId> = nodes.iter().map(|node| node.node.id).collect();
 
     let mut by_index: BTreeMap<usize, Vec<BacklogReport>> = BTreeMap::new();
@@ -69,20 +73,24 @@ async fn ask(
     by_index
 }
 
-/// `None` without the leader's report.
+/// Merges the reports about one backlog. `None` without the leader's, which alone has the unread offset.
 fn combine(mut reports: Vec<BacklogReport>) -> Option<Backlog> {
     let leader = reports.iter().position(|report| report.unread.is_some())?;
     let unread = reports[leader].unread?;
+    // A coordinator whose lag metrics count the same record reports since when it has waited. That time takes
+    // precedence, so that the result agrees with the metrics.
     let counted_ms = reports
         .iter()
         .filter_map(|report| report.waiting)
         .filter(|(offset, _)| *offset == unread)
         .map(|(_, since_ms)| since_ms)
         .max();
+    // This is the last time at which a coordinator saw the log without that record.
     let absent_ms = reports.iter().filter_map(|report| report.absent_ms).max();
 
     let BacklogReport { timestamp_ms, gaps, gaps_end, .. } = reports.swap_remove(leader);
-    // Producers choose timestamps. A record has not waited since before it was appended.
+    // Producers choose timestamps. A record has not waited since before it was appended, so `absent_ms` is the earliest
+    // possible start.
     let since_ms =
         timestamp_ms.and_then(|at_ms| counted_ms.or(Some(at_ms).filter(|time_ms| *time_ms >= 0).max(absent_ms)));
     Some(Backlog { unread, since_ms, gaps, gaps_end })

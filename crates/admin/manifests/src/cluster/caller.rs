@@ -14,6 +14,8 @@ use crate::snapshot::Caller;
 
 impl Cluster {
     /// `None` for Apache Kafka with OAuth or Kerberos, where only the broker knows the principal.
+    /// Otherwise it returns the principal, with the SCRAM mechanism and password if the client authenticates with its
+    /// own.
     pub(super) async fn caller(&self) -> Option<Caller> {
         let login = self.login();
         let principal = match (self.reported_principal().await, self.client.security_protocol) {
@@ -25,15 +27,17 @@ impl Cluster {
             (None, _) => Principal::user(&login.as_ref()?.0),
         };
 
-        // With a delegation token, the name is the token's id.
+        // With a delegation token, the name is the token's id, and the secret is not the principal's password.
         let password = login.filter(|(name, _)| name == principal.name()).map(|(_, password)| password);
         Some(Caller { principal, scram: ScramMechanism::named(&self.client.sasl_mechanism).zip(password) })
     }
 
+    /// The principal and its groups, as the first broker derives them. `None` with Apache Kafka, and after any failure.
     async fn reported_principal(&self) -> Option<Principal> {
         let mut request = DescribeActivityRequest::default();
         request.set_wants_principal(true);
-        let node = self.admin.describe_cluster(false).await.ok()?.nodes.first()?.node.id;
+        let include_fenced = false;
+        let node = self.admin.describe_cluster(include_fenced).await.ok()?.nodes.first()?.node.id;
         let response = self.admin.describe_activity(&[node], &request).await.remove(&node)?.ok()?;
 
         let name = response.principal()?;
@@ -41,7 +45,8 @@ impl Cluster {
         Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
     }
 
-    /// `ClientConfig` does not reveal its secrets.
+    /// The last value of a key in the raw settings, which are needed because `ClientConfig` does not reveal its
+    /// secrets.
     fn setting(&self, key: &str) -> Option<&str> {
         self.client_settings.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
@@ -61,6 +66,8 @@ impl Cluster {
     /// The subject of the client's certificate, which is the principal unless the brokers have mapping rules.
     fn subject(&self) -> Option<String> {
         let read = |location: &String| Disk::os().read_bounded(Path::new(location), MAX_STORE_BYTES).ok();
+        // The chain is PEM text in the settings, a key store, or a PEM file. `roots_of_pem` parses any list of
+        // certificates, and the first one is the client's own.
         let chain = if let Some(pem) = self.setting("ssl.keystore.certificate.chain") {
             roots_of_pem(pem.as_bytes())
         } else if let Some(location) = &self.client.ssl_keystore_location {

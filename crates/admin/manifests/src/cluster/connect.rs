@@ -39,7 +39,7 @@ impl ConnectClient {
         tls: Option<Arc<rustls::ClientConfig>>,
         login: Option<(String, String)>,
     ) -> Result<ConnectClient, Problem> {
-        // The URL is stored with each claim, so it must have no secret.
+        // The URL is stored with each claim, the record of a connector's owner, so it must have no secret.
         let is_plain = |url: &Url| url.username().is_empty() && url.password().is_none() && url.query().is_none();
         let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url));
         let url =
@@ -80,6 +80,7 @@ impl ConnectClient {
     pub async fn has_offsets(&self, name: &str) -> Result<bool, Problem> {
         let stored = self.call(Method::GET, &["connectors", name, "offsets"], "", None).await?;
         let stored = stored.ok_or_else(|| Problem::new(format!("the Connect worker has no connector {name}")))?;
+        // A response without the list counts as having offsets.
         Ok(stored["offsets"].as_array().is_none_or(|offsets| !offsets.is_empty()))
     }
 
@@ -93,6 +94,7 @@ impl ConnectClient {
         if self.config(name).await?.is_none() {
             return self.put_config(name, config).await;
         }
+        // Connect deletes offsets only while the connector is stopped.
         self.require(Method::PUT, &["connectors", name, "stop"], None).await?;
         self.put_config(name, config).await?;
         self.require(Method::DELETE, &["connectors", name, "offsets"], None).await?;
@@ -112,6 +114,7 @@ impl ConnectClient {
     }
 
     /// Reads these connectors, and the password keys of their classes. `desired` has the documents' names and classes.
+    /// A connector that cannot be read gets an entry in the snapshot's failures.
     pub(super) async fn read(&self, names: &[String], desired: Vec<(String, String)>, snapshot: &mut Snapshot) {
         snapshot.connect_url = Some(self.base().to_owned());
         if names.is_empty() {
@@ -136,7 +139,8 @@ impl ConnectClient {
         }
     }
 
-    /// A connector whose password keys are unknown fails, because a plan or an export would show its secrets.
+    /// Builds the masker, which hides the values of the keys that the connectors' classes declare as passwords. A
+    /// connector whose password keys are unknown fails, because a plan or an export would show its secrets.
     async fn read_masker(&self, desired: Vec<(String, String)>, snapshot: &mut Snapshot) {
         let mut names_by_class: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, class) in desired {
@@ -162,6 +166,8 @@ impl ConnectClient {
         snapshot.masker = Masker::new(passwords);
     }
 
+    /// A connector's configuration and state, or `None` if it does not exist. `compare_secrets` fills in `is_same`
+    /// later.
     async fn read_connector(&self, name: &str) -> Result<Option<ConnectorStatus>, Problem> {
         let Some(Value::Object(entries)) = self.call(Method::GET, &["connectors", name, "config"], "", None).await?
         else {
@@ -186,13 +192,15 @@ impl ConnectClient {
         status: &mut ConnectorStatus,
     ) {
         let is_masked = |key: &String| status.config.get(key).is_some_and(|stored| stored.contains(MASK));
+        // Only the values that the worker has replaced with `MASK` need it, and only if the document has the real
+        // value.
         let mut secrets = desired.clone();
         secrets.retain(|key, value| is_masked(key) && !value.contains(MASK));
         if secrets.is_empty() {
             return;
         }
 
-        // Older workers lack the route, and it needs the permission to change the connector.
+        // A failure is no error: older workers lack the route, and it needs the permission to change the connector.
         let path = ["connectors", name, "config", "compare"];
         let Ok(Some(response)) = self.call(Method::POST, &path, "", Some(to_json(&secrets))).await else { return };
         let Some(differing) = response["differing"].as_array() else { return };
@@ -202,7 +210,8 @@ impl ConnectClient {
         }
     }
 
-    /// For a class that the worker does not describe, secrets are recognized by their keys' names alone.
+    /// The keys of a connector class that have the type PASSWORD. For a class that the worker does not describe there
+    /// are none, and secrets are recognized by their keys' names alone.
     async fn password_keys(&self, class: &str) -> Result<Vec<String>, Problem> {
         let Some(described) = self.call(Method::GET, &["connector-plugins", class, "config"], "", None).await? else {
             return Ok(Vec::new());
@@ -222,6 +231,7 @@ impl ConnectClient {
         }
     }
 
+    /// Lets the worker validate a configuration without storing it. The problem lists the errors of all keys.
     async fn validate_config(&self, config: &BTreeMap<String, String>) -> Result<(), Problem> {
         let class = config.get("connector.class").map_or("", String::as_str);
         let path = ["connector-plugins", class, "config", "validate"];
@@ -232,7 +242,8 @@ impl ConnectClient {
         let mut errors = Vec::new();
         for entry in result["configs"].as_array().into_iter().flatten() {
             let key = entry["value"]["name"].as_str().unwrap_or_default();
-            // A mask stands for the stored secret, which only the real request restores.
+            // The errors of a masked value are ignored. It stands for the stored secret, which only the real request
+            // restores.
             if config.get(key).is_some_and(|value| value.contains(MASK)) {
                 continue;
             }
@@ -243,7 +254,7 @@ impl ConnectClient {
         if errors.is_empty() { Ok(()) } else { Err(Problem::new(errors.join("; "))) }
     }
 
-    /// Deletes the removed connectors, or else creates and changes the others.
+    /// With `deletes`, deletes the removed connectors. Otherwise it creates and changes the others.
     pub(super) async fn execute(&self, plan: &mut Plan, deletes: bool, observer: &dyn Observer) {
         let is_selected = |change: &ConnectorChange| match deletes {
             true => change.is_deleted,
@@ -261,6 +272,7 @@ impl ConnectClient {
         }
     }
 
+    /// Deletes, creates or updates one connector. A connector that is gone already counts as deleted.
     async fn change(&self, name: &str, change: &ConnectorChange) -> Result<(), Problem> {
         if change.is_deleted {
             return self.call(Method::DELETE, &["connectors", name], "", None).await.map(drop);
@@ -275,7 +287,9 @@ impl ConnectClient {
             return self.require(Method::POST, &["connectors"], Some(body)).await;
         }
 
-        // The new configuration runs only if the new state is RUNNING, and the old one does not run again.
+        // A pause or a stop comes before the new configuration, and a resume after it. So the new configuration runs
+        // only if the new state is RUNNING, and the old one does not run again. The verbs are in the order of the
+        // variants of `ConnectorState`.
         let verb = change.state.map(|state| ["resume", "pause", "stop"][state as usize]);
         if let Some(verb) = verb.filter(|verb| *verb != "resume") {
             self.require(Method::PUT, &["connectors", name, verb], None).await?;
@@ -289,12 +303,16 @@ impl ConnectClient {
         Ok(())
     }
 
+    /// Sends a request for which a 404 is a failure. The problem is marked as stale: the cluster seems to have changed
+    /// since the snapshot, so a new plan may succeed.
     async fn require(&self, method: Method, path: &[&str], body: Option<Value>) -> Result<(), Problem> {
         let missing = || Problem { is_stale: true, ..Problem::new("the worker responded with 404 Not Found") };
         self.call(method, path, "", body).await?.map(drop).ok_or_else(missing)
     }
 
     /// Returns the body of a successful response, or `None` for a 404.
+    /// It retries until `TIMEOUT` while the worker rebalances or starts. `query` is the URL's query string, or empty.
+    /// The future is boxed so that it is compiled once, and not again in each crate that awaits it.
     fn call<'a>(
         &'a self,
         method: Method,
@@ -313,13 +331,17 @@ impl ConnectClient {
                     Problem::new(format!("no response from the Connect worker at {}: {error}", self.base()))
                 })?;
                 let message = response["message"].as_str().unwrap_or_default();
+                // Connect responds with 409 both during a rebalance and for a connector that exists. Only the first is
+                // worth a retry.
                 let exists = status == StatusCode::CONFLICT && message.contains("already exists");
                 let is_transient = !exists && matches!(status, StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE);
                 if status.is_success() || status == StatusCode::NOT_FOUND {
                     return Ok(status.is_success().then_some(response));
                 }
+                // A retry needs time for its delay and for the request itself.
                 if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
                     let text = format!("the Connect worker responded with {status}: {message}");
+                    // Kafka's error code marks a 403 as a missing permission.
                     let code = (status == StatusCode::FORBIDDEN).then_some(ErrorCode::ClusterAuthorizationFailed);
                     return Err(Problem { is_stale: exists, code, ..Problem::new(text.trim_end_matches([' ', ':'])) });
                 }
@@ -328,6 +350,7 @@ impl ConnectClient {
         })
     }
 
+    /// One attempt. A body that is not JSON, such as an empty one, is returned as null.
     async fn send(
         &self,
         method: &Method,

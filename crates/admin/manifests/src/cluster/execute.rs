@@ -1,4 +1,7 @@
 //! Executes a plan in phases. A run that is killed between any two requests leaves a state that the next run completes.
+//!
+//! A *step* has the changes of one object. A *claim* is the record in `_vltava_owners` that names an object's owner.
+//! The futures are boxed so that they are compiled once, and not again in each crate that awaits them.
 
 use vltava_client::Execution;
 
@@ -102,6 +105,7 @@ impl Cluster {
         self.run_all(&PHASES[CLAIMING_PHASES..], plan, OnFailure::Continue, observer)
     }
 
+    /// Runs the phases in order. With `OnFailure::Stop`, none starts once a step has a problem.
     fn run_all<'a>(
         &'a mut self,
         phases: &'a [Phase],
@@ -119,20 +123,25 @@ impl Cluster {
         })
     }
 
+    /// Runs one phase for all steps that take part in it.
     fn run<'a>(&'a mut self, phase: Phase, plan: &'a mut Plan, observer: &'a dyn Observer) -> Boxed<'a, ()> {
         use security::Permission::{Allow, Deny};
         match phase {
             Phase::CheckPermission => Box::pin(self.check_may_alter_users(plan)),
+            // This fails the selected steps whose objects have changed their owners since the snapshot.
             Phase::CheckOwners => {
                 Box::pin(self.check_owners(plan, |step| {
                     step.differs() || step.sets_secrets() || step.ownership != Ownership::Keep
                 }))
             }
+            // Earlier phases can take hours, so the owners are checked again before a deletion.
             Phase::CheckOwnersOfDeletedTopics => {
                 Box::pin(self.check_owners(plan, |step| step.change.topic.delete.is_some()))
             }
+            // The second time, the claims get the ids of the topics that have just been created.
             Phase::Claim | Phase::RecordTopicIds => Box::pin(self.claim(plan)),
             Phase::CreateTopics => Box::pin(self.create_topics(plan, Execution::Apply, Some(observer))),
+            // The flag of `alter_passwords` is false to delete the revoked passwords, and true to set the new ones.
             Phase::RevokePasswords => Box::pin(self.alter_passwords(plan, false, observer)),
             Phase::AddDenials => Box::pin(self.add_acls(plan, Deny, observer)),
             Phase::AddAllowances => Box::pin(self.add_acls(plan, Allow, observer)),
@@ -141,13 +150,18 @@ impl Cluster {
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
             Phase::RotatePasswords => Box::pin(self.rotate_passwords(plan, observer)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
+            // The claims of the users that have just got or lost this credential record that.
             Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
+            // This writes the claims again that have an earlier version's hash of secrets.
             Phase::RemoveFingerprints => self.remove_fingerprints(plan.owner.as_deref(), observer),
+            // The flag of `change_replicas` is false for the replication factors that grow, and true for those that
+            // shrink.
             Phase::AddReplicas => Box::pin(self.change_replicas(plan, false, observer)),
             Phase::Configs => Box::pin(self.alter_configs(plan, Execution::Apply)),
             Phase::RemoveReplicas => Box::pin(self.change_replicas(plan, true, observer)),
             Phase::Partitions => Box::pin(self.add_partitions(plan, Execution::Apply)),
             Phase::DeleteTopics => Box::pin(self.delete_topics(plan, observer)),
+            // This deletes the claims on the objects that the owner gives up.
             Phase::Release => Box::pin(self.release(plan)),
             Phase::DeleteConnectors | Phase::PutConnectors => match &self.connect {
                 Some(connect) => Box::pin(connect.execute(plan, matches!(phase, Phase::DeleteConnectors), observer)),

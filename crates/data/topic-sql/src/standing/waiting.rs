@@ -27,6 +27,7 @@ impl Standing<'_> {
     pub(super) fn wait_for(&mut self, end_ms: i64) -> Result<()> {
         let session = self.session;
         let due_ms = end_ms + self.schedule.delay_ms;
+        // Each sleep is short, because the clock may be set meanwhile.
         while let Ok(wait_ms @ 1..) = u64::try_from(due_ms - session.clock.now_ms()) {
             session.sleep(POLL.min(Duration::from_millis(wait_ms)))?;
         }
@@ -35,11 +36,14 @@ impl Standing<'_> {
         for followed in self.topics.values_mut().filter(|followed| followed.seen_at_ms < due_ms) {
             let now_ms = session.clock.now_ms();
             followed.refresh(session)?;
+            // The step waits only for the transactions that are open now, because a busy producer always has one.
             followed.awaited.clone_from(&followed.topic.held_back);
             followed.seen_at_ms = now_ms;
         }
 
         let now_ms = session.clock.now_ms();
+        // A restart that comes late, or a slow lookup, shows that an outage has just ended. `wait_for_backlog` then
+        // gives the producers time to deliver what they have buffered.
         let is_resuming = std::mem::take(&mut self.is_resuming);
         let has_missed_step = is_resuming && (self.outage.is_some() || now_ms - due_ms >= OUTAGE_MS);
         if has_missed_step || now_ms - start_ms >= OUTAGE_MS {
@@ -49,6 +53,7 @@ impl Standing<'_> {
     }
 
     /// After an outage, the earliest time of which producers may still deliver records that the query has not seen.
+    /// `None` once the offsets were looked up late enough for all of those to have arrived.
     pub(super) fn backlog_start_ms(&self) -> Option<i64> {
         let recovered_ms = self.recovered_ms?;
         let delivered_ms = recovered_ms + RECONNECT_MS + self.schedule.delay_ms.min(MAX_REPEATED_DELAY_MS);
@@ -61,12 +66,14 @@ impl Standing<'_> {
     pub(super) fn wait_for_backlog(&mut self, end_ms: i64) -> Result<bool> {
         let times = self.times();
         let mut all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
+        // `is_past` means that a later timestamp shows that the partition gets no more records for the step.
         let may_get_records = all_steps.any(|steps| !steps.is_past(end_ms, times));
         if !may_get_records || self.backlog_start_ms().is_none_or(|start_ms| end_ms < start_ms) {
             return Ok(false);
         }
 
         self.session.sleep(POLL)?;
+        // This makes `wait_for` look up the offsets again.
         for followed in self.topics.values_mut() {
             followed.seen_at_ms = i64::MIN;
         }
@@ -98,6 +105,7 @@ impl Standing<'_> {
             return Ok(false);
         }
 
+        // A report without a window tells the caller that the step is held back.
         if is_long {
             self.report(tables, None)?;
         }
@@ -109,9 +117,11 @@ impl Standing<'_> {
         Ok(true)
     }
 
+    /// Since when an open transaction keeps the step from running, or `None` if none in this table does.
     pub(super) fn held_back_since_ms(&self, table: &Table, end_ms: i64) -> Option<i64> {
         match self.topics.get(&table.name) {
             Some(followed) => followed.is_held_back(end_ms, self.times()).then_some(followed.seen_at_ms),
+            // Only an `@latest` table is not among `topics`. It tracks its transactions itself.
             None => table.held_back_since_ms(),
         }
     }
