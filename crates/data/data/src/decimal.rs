@@ -21,6 +21,7 @@ pub struct Decimal {
 impl Decimal {
     /// A decimal from its unscaled value in big-endian two's complement.
     pub fn from_bytes(unscaled: Bytes, scale: i32) -> Result<Decimal> {
+        // A byte holds more than two digits, so half as many bytes are enough for `MAX_DIGITS` digits.
         if unscaled.is_empty() || unscaled.len() > MAX_DIGITS as usize / 2 || scale.unsigned_abs() > MAX_DIGITS {
             return Err(Error::data(format!("a decimal needs 1 to {MAX_DIGITS} digits and a scale of at most that")));
         }
@@ -47,9 +48,11 @@ impl Decimal {
             return Ok(self.clone());
         }
         let lossy = || Error::data(format!("{self} does not fit a decimal with the scale {scale}"));
+        // The check comes first because it bounds the size of the power of ten below.
         if scale.unsigned_abs() > MAX_DIGITS {
             return Err(lossy());
         }
+
         let unscaled = self.big();
         let factor = BigInt::from(10).pow(scale.abs_diff(self.scale));
         match scale > self.scale {
@@ -63,7 +66,7 @@ impl Decimal {
     pub fn fit(&self, precision: u32, scale: i32) -> Result<Decimal> {
         let decimal = self.with_scale(scale)?;
         let limit = precision as usize;
-        // A byte adds fewer than 2.5 digits.
+        // A byte adds fewer than 2.5 digits, so a short value fits without the cost of printing it to count them.
         if decimal.unscaled.len() * 5 > limit * 2 && decimal.big().magnitude().to_string().len() > limit {
             return Err(Error::data(format!("the number does not fit a decimal with the precision {precision}")));
         }
@@ -79,6 +82,7 @@ impl Decimal {
     pub fn to_java_string(&self) -> String {
         let unscaled = self.big().to_string();
         let (sign, digits) = unscaled.split_at(usize::from(unscaled.starts_with('-')));
+        // The exponent of scientific notation, which has one digit before the point. Java prints it below -6.
         let exponent = digits.len() as i64 - 1 - i64::from(self.scale);
         match digits.split_at(1) {
             _ if self.scale >= 0 && exponent >= -6 => self.to_string(),
@@ -105,6 +109,7 @@ impl FromStr for Decimal {
         if number.len() > MAX_DIGITS as usize || !digits.into_iter().all(|digit| digit.is_ascii_digit()) {
             return Err(invalid());
         }
+
         let exponent: i32 = exponent.parse().map_err(|_| invalid())?;
         let unscaled: BigInt = [whole, fraction].concat().parse().map_err(|_| invalid())?;
         Decimal::from_big(&unscaled, (fraction.len() as i32).saturating_sub(exponent))
@@ -123,12 +128,15 @@ impl Display for Decimal {
 /// Appends the number with this unscaled value, without an exponent.
 pub fn write_plain(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) {
     let mut buffer = itoa::Buffer::new();
+    // A value of up to 8 bytes fits an `i64`, which prints without allocating.
     let text: &str = if unscaled.len() <= 8 {
+        // A negative value starts from all one bits, which extends its sign.
         let sign = if unscaled.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
         buffer.format(unscaled.iter().fold(sign, |value: i64, byte| value << 8 | i64::from(*byte)))
     } else {
         &BigInt::from_signed_bytes_be(unscaled).to_string()
     };
+
     let digits = text.trim_start_matches('-').as_bytes();
     let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale.max(0) as usize));
     if text.starts_with('-') {
@@ -138,6 +146,8 @@ pub fn write_plain(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) {
     if scale > 0 {
         out.push(b'.');
     }
+    // Zeros fill the gap between the point and the fraction, or follow the digits if the scale is negative. The number
+    // 0 gets no trailing zeros.
     if scale > 0 || text != "0" {
         out.resize(out.len() + scale.unsigned_abs() as usize - fraction.len(), b'0');
     }
@@ -145,6 +155,7 @@ pub fn write_plain(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) {
 }
 
 /// The sign, the digits without leading zeros, and the power of ten by which they are multiplied.
+/// `None` if the exponent is not an `i32`. The digits are not validated.
 pub fn parts(number: &str) -> Option<(&'static str, String, i64)> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -155,6 +166,7 @@ pub fn parts(number: &str) -> Option<(&'static str, String, i64)> {
     })
 }
 
+/// The digits of a number without leading and trailing zeros. They are empty for 0.
 fn significant(number: &str) -> Option<String> {
     parts(number).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned())
 }
@@ -172,16 +184,19 @@ fn is_amount(number: &str, places: usize) -> bool {
     })
 }
 
+/// Whether `text` is exactly what `serde_json` prints for `double`.
 /// Most long numbers are the shortest text of a double, which is the quickest to print.
 fn is_shortest(text: &str, double: f64) -> bool {
     let mut shortest = [0; 32];
     serde_json::to_writer(&mut shortest[..], &double).is_ok()
+        // The buffer is still zeroed after the printed text, so a 0 shows that `text` is all of it.
         && shortest.strip_prefix(text.as_bytes()).is_some_and(|rest| rest.first() == Some(&0))
 }
 
 /// Whether JSON gets other digits for `double` than those of `text`, which passes [`keeps_digits`].
 #[inline]
 pub(crate) fn is_printed_differently(text: &str, double: f64) -> bool {
+    // A double keeps any 15 digits (`f64::DIGITS`). The extra character is the decimal point.
     text.len() > f64::DIGITS as usize + 1
         && !is_shortest(text, double)
         && !has_same_digits(text, &crate::java_float(double))
@@ -193,6 +208,7 @@ pub(crate) fn is_printed_differently(text: &str, double: f64) -> bool {
 pub fn keeps_digits_with(text: &str, double: f64, print: impl FnOnce(f64) -> String) -> bool {
     // A double that is halfway between two amounts has at most 9 decimal places, so it is a multiple of 2^-9.
     let may_be_halfway = text.len() > f64::DIGITS as usize && (double * 512.0).fract() == 0.0;
+    // An amount is a number with 1 to 8 decimal places. The limit is the size of the float in bytes.
     keeps_digits(text, double)
         && (!may_be_halfway || !is_amount(text, size_of::<f64>()) || has_same_digits(text, &print(double)))
 }
@@ -203,22 +219,30 @@ pub fn keeps_digits_with(text: &str, double: f64, print: impl FnOnce(f64) -> Str
 /// An amount, which has 1 to 8 decimal places (4 for an `f32`), must be a shortest text of the float. So
 /// 80046999920793.59 fails, because it would be printed as 80046999920793.6.
 pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -> bool {
+    // A text of at most 15 characters (7 for an `f32`) without an exponent always survives. `| 0x20` ignores case.
     if text.len() < 2 * size_of::<F>() && !text.bytes().any(|byte| byte | 0x20 == b'e') {
         return true;
     }
+
     let wide: f64 = float.into();
     if is_shortest(text, wide) {
         return true;
     }
+
     let Some(digits) = significant(text).filter(|_| wide.is_finite()) else { return false };
     let is_same = |printed: String| significant(&printed).is_some_and(|printed_digits| printed_digits == digits);
     match digits.len() {
+        // The text is zero, which every float holds.
         0 => true,
+        // The text must be the shortest one, or the float rounded to as many digits. In the second case, an amount
+        // (with a limit of one decimal place for each byte of the float) must also be as short as the shortest text, or
+        // be the shortest text of the float widened to a double.
         count @ ..=17 => significant(&format!("{float:e}")).is_some_and(|shortest| {
             shortest == digits
                 || is_same(format!("{float:.*e}", count - 1))
                     && (count == shortest.len() || !is_amount(text, size_of::<F>()) || is_same(format!("{wide:e}")))
         }),
+        // Beyond 17 digits, only the float's exact integer value counts.
         _ => format!("{wide:.0}") == text,
     }
 }

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 
 thread_local! {
+    /// The notes of the current conversion: one bit for each variant of `Loss`.
     static NOTED: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -95,11 +96,15 @@ impl Losses {
         mut convert: impl FnMut(C) -> Result<T, E>,
     ) -> Option<Result<T, E>> {
         let mut choices = choices.peekable();
+        // The first choice that succeeded with a loss, and the first error.
         let mut lossy = None;
         let mut failure = None;
         while let Some(choice) = choices.next() {
             match Losses::of(|| convert(choice)) {
+                // If the last choice is the first to succeed, it is the result despite its losses, and need not run
+                // again.
                 (Ok(done), losses) if losses.is_empty() || (lossy.is_none() && choices.peek().is_none()) => {
+                    // `of` has taken the notes, so they are passed on to the enclosing conversion.
                     losses.for_each(Loss::note);
                     return Some(Ok(done));
                 }
@@ -107,6 +112,7 @@ impl Losses {
                 (Err(error), _) => failure = failure.or(Some(error)),
             }
         }
+        // Later attempts have undone the lossy choice, so it runs again. That also notes its losses.
         lossy.map(convert).or(failure.map(Err))
     }
 }
@@ -116,6 +122,7 @@ impl Iterator for Losses {
 
     #[inline]
     fn next(&mut self) -> Option<Loss> {
+        // Takes the lowest bit. Without one, the index is 32, which is beyond `ALL`.
         let loss = *ALL.get(self.0.trailing_zeros() as usize)?;
         self.0 &= self.0 - 1;
         Some(loss)

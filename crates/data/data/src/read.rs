@@ -20,7 +20,7 @@ pub const END_KEY: &str = "__vltava.read";
 pub enum Part {
     /// The connector will read the table again.
     Due,
-    /// The table's key has changed, and the connector has raised a condition.
+    /// The table's key has changed. The connector has reported that to the operator, but has announced no read.
     Reported,
     /// A row of the read with this id.
     Row(i64),
@@ -37,6 +37,7 @@ impl Part {
             _ if text == "due" => Some(Part::Due),
             _ => (text == "reported").then_some(Part::Reported),
         };
+        // The header is the bare text, or else JSON that a header converter has made of it.
         of_text(str::from_utf8(header).ok()?).or_else(|| of_text(unwrapped(header)?.as_str()?))
     }
 
@@ -79,6 +80,7 @@ impl End {
     /// Parses the value of [`END_HEADER`].
     pub fn parse(header: &[u8]) -> Option<End> {
         let content = match unwrapped(header)? {
+            // A header converter has quoted the JSON object as a string, so it is parsed once more.
             Value::String(text) => serde_json::from_str(&text).ok()?,
             content => content,
         };
@@ -106,6 +108,7 @@ pub fn has_text(header: &[u8], text: &str) -> bool {
     header == text.as_bytes() || unwrapped(header).is_some_and(|content| content == text)
 }
 
+/// Parses a header as JSON, and returns the `payload` of an envelope, or else the whole value.
 /// A header converter may have quoted the text, and put it into an envelope with its schema.
 fn unwrapped(header: &[u8]) -> Option<Value> {
     let mut content: Value = serde_json::from_slice(header).ok()?;

@@ -127,6 +127,7 @@ impl Schema {
             Logical::Time => Schema::of(Type::Int32).named(TIME),
             Logical::Timestamp => Schema::of(Type::Int64).named(TIMESTAMP),
         };
+        // Connect's logical types have the version 1.
         schema.with_version(1)
     }
 

@@ -33,6 +33,7 @@ pub enum Temporal {
 }
 
 impl Temporal {
+    /// The nanoseconds in one unit of the value. The unit of a date is a day.
     fn unit_nanos(self) -> i64 {
         match self {
             Self::Date => SECONDS_PER_DAY * NANOS_PER_SECOND,
@@ -49,6 +50,7 @@ impl Temporal {
         if self == target { Some(number) } else { target.count(i128::from(number) * i128::from(self.unit_nanos())) }
     }
 
+    /// Converts nanoseconds to this type's unit. `None` if that overflows or leaves a remainder.
     fn count(self, nanos: i128) -> Option<i64> {
         let unit = i128::from(self.unit_nanos());
         (nanos / unit).try_into().ok().filter(|_| nanos % unit == 0)
@@ -70,6 +72,7 @@ pub fn days_of([year, month, day]: [i64; 3]) -> Option<i32> {
 /// Appends a date or a time. Appends nothing and returns `None` if the value is beyond the calendar or the day.
 pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
     let (seconds, nanos) = match kind.unit_nanos() {
+        // Only a date has a unit above a second.
         unit if unit > NANOS_PER_SECOND => (value.checked_mul(SECONDS_PER_DAY)?, 0),
         unit => (value.div_euclid(NANOS_PER_SECOND / unit), value.rem_euclid(NANOS_PER_SECOND / unit) * unit),
     };
@@ -78,6 +81,8 @@ pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
     if let Temporal::Time(_) = kind {
         return (days == 0).then(|| write_clock(second_of_day, nanos, out));
     }
+
+    // The format has four digits for the year and no sign.
     let [year, month, day] = date_of(days).filter(|[year, ..]| *year >= 0)?;
     write_digits(year, 4, out);
     for part in [month, day] {
@@ -115,6 +120,7 @@ pub fn write_fraction(nanos: i64, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends the last `width` digits of `value`, with leading zeros. `width` is at most 9.
 fn write_digits(mut value: i64, width: usize, out: &mut Vec<u8>) {
     let mut digits = [0; 9];
     for digit in digits[..width].iter_mut().rev() {
@@ -132,18 +138,21 @@ pub fn parse(kind: Temporal, text: &str) -> Option<i64> {
 /// Like [`parse`], but the result is in nanoseconds whatever the type's unit.
 pub fn parse_nanos(kind: Temporal, text: &str) -> Option<i128> {
     // The parser would turn a leap second into the one before it, and ignore an offset or a date that it does not need.
+    // Such texts are rejected here. `has_extra_part` finds an offset, or a date before a time, by its sign or hyphen.
     let (start, clock) = text.split_once(':').unwrap_or((text, ""));
-    let has_more = match kind {
+    let has_extra_part = match kind {
         Temporal::Timestamp(_) => false,
         Temporal::Time(_) => text.contains(['+', '-']),
         _ => clock.contains(['+', '-']) || start.contains('+'),
     };
-    if has_more || clock.contains(":60") {
+    if has_extra_part || clock.contains(":60") {
         return None;
     }
+
     let since_epoch = match kind {
         Temporal::Time(_) => text.parse::<Time>().ok()?.duration_since(Time::midnight()),
-        // A `Timestamp` ends a day before the year 9999 does, and the last day is a common marker for "never".
+        // jiff's `Timestamp` ends a day before the year 9999 does, and the last day is a common marker for "never".
+        // So a UTC text is parsed as a `DateTime`, which includes that day.
         Temporal::Timestamp(_) => match text.strip_suffix('Z').and_then(|utc| utc.parse::<DateTime>().ok()) {
             Some(utc) => utc.duration_since(EPOCH.into()),
             None => Offset::UTC.to_datetime(text.parse::<Timestamp>().ok()?).duration_since(EPOCH.into()),

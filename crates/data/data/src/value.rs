@@ -55,6 +55,7 @@ impl Struct {
     }
 
     /// The position and the value of the field that is set, in a struct that stands for a union.
+    /// `None` if no field is set. Fails if several are.
     pub fn member(&self) -> Result<Option<(usize, &Value)>> {
         let mut members = self.values.iter().enumerate().filter(|(_, value)| !value.is_null());
         match (members.next(), members.next()) {
@@ -179,6 +180,7 @@ impl Display for Value {
     }
 }
 
+/// Prints items between two brackets. An item with a name is printed as `name=value`.
 fn list<'a>(
     out: &mut Formatter<'_>,
     [open, separator, close]: [&str; 3],
@@ -195,7 +197,9 @@ fn list<'a>(
     out.write_str(close)
 }
 
+/// Prints milliseconds since 1970 as Java's `Date.toString()` does, or as a number if they are out of range.
 fn java_date(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
+    // The format has whole seconds. The note lets the caller warn that the fraction was lost.
     Loss::TruncatedTime.note_if(ms % 1000 != 0);
     match jiff::Timestamp::from_millisecond(ms) {
         Ok(time) => time.strftime("%a %b %d %H:%M:%S UTC %Y").fmt(out),
@@ -209,8 +213,10 @@ pub fn java_float<F: Copy + Display + fmt::LowerExp + Into<f64>>(number: F) -> S
     if !wide.is_finite() {
         return wide.to_string().replace("inf", "Infinity");
     }
+    // Java prints numbers in this range without an exponent.
     let is_plain = wide == 0.0 || (1e-3..1e7).contains(&wide.abs());
     let mut text = if is_plain { number.to_string() } else { format!("{number:e}").replace('e', "E") };
+    // Java always prints a digit after the point.
     if !text.contains('.') {
         text.insert_str(text.find('E').unwrap_or(text.len()), ".0");
     }

@@ -32,14 +32,18 @@ impl<K: Hash + Eq, V: Clone> Cache<K, V> {
         Some(entry.value.clone())
     }
 
+    /// Adds or replaces an entry, and evicts others to stay within the limits. `text_bytes` is the size of its schema's
+    /// text, and 0 for a cached failure. Without a `lifetime`, the entry does not expire.
     pub fn insert(&self, key: K, value: V, text_bytes: usize, lifetime: Option<Duration>) {
         let mut entries = self.0.write();
         entries.shift_remove(&key);
         let mut total = text_bytes + entries.values().map(|entry| entry.text_bytes).sum::<usize>();
         while entries.len() >= MAX_ENTRIES || total > MAX_TEXT_BYTES {
-            // Entries that expire go first, so that a run of unknown ids does not evict the schemas.
+            // Cached failures, which expire and have no text, go first, so that a run of unknown ids does not evict the
+            // schemas. Without any, the oldest entry is at index 0.
             let index =
                 entries.values().position(|entry| entry.expires.is_some() && entry.text_bytes == 0).unwrap_or(0);
+            // An entry that exceeds the limit on its own is still cached.
             let Some((_, evicted)) = entries.shift_remove_index(index) else { break };
             total -= evicted.text_bytes;
         }

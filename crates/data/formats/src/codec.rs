@@ -119,12 +119,14 @@ impl Codec {
                 let indexes = file.indexes_of(name).or_else(qualified);
                 indexes.ok_or_else(|| SchemaError::new(format!("the schema has no message {name}")))?
             }
+            // Message indexes are the path to a message in its file, and `[0]` is the first one.
             _ => vec![0],
         };
         Self::at(schema, &indexes).ok_or_else(|| SchemaError::new("the schema has no message").into())
     }
 
     /// The codec for these Protobuf message indexes.
+    /// They are the position of the message at each level of nesting. `None` if the file has no such message.
     pub(crate) fn at(schema: &Schema, indexes: &[u32]) -> Option<Self> {
         Some(Self(match schema {
             Schema::Avro(schema) => Format::Avro(Arc::clone(schema)),
@@ -147,6 +149,7 @@ impl Codec {
         if let Format::Protobuf(_, message) = &self.0 { Some(message) } else { None }
     }
 
+    /// The indexes that identify the Protobuf message in the wire format. `None` for the other formats.
     pub(crate) fn message_indexes(&self) -> Option<Vec<u32>> {
         if let Format::Protobuf(schema, message) = &self.0 { schema.indexes_of(message.full_name()) } else { None }
     }
@@ -159,11 +162,12 @@ impl Codec {
     /// Like [`Self::decode_json`], but fails when an Avro or Protobuf payload expands to more than about `max_bytes`.
     pub fn decode_json_within(&self, payload: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Result<(), Error> {
         let max_bytes = max_bytes.min(MAX_DECODED_BYTES);
+        let keeps_unknown = true;
         append(out, |out| {
             let decoded = match &self.0 {
                 Format::Avro(schema) => schema.to_json(&avro_datum(schema, payload), max_bytes, out),
                 Format::Json(_) => json::compact(payload, out),
-                Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, true, out),
+                Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, keeps_unknown, out),
             };
             decoded.map_err(Error::CorruptPayload)
         })
@@ -172,20 +176,27 @@ impl Codec {
     /// Like [`Self::decode_json`], without Protobuf's unknown fields.
     pub(crate) fn decode_known(&self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let Some(message) = self.message() else { return self.decode_json(payload, out) };
-        protobuf::to_json(message, payload, MAX_DECODED_BYTES, false, out).map_err(Error::CorruptPayload)
+        let keeps_unknown = false;
+        protobuf::to_json(message, payload, MAX_DECODED_BYTES, keeps_unknown, out).map_err(Error::CorruptPayload)
     }
 
     /// Adds `@type` to the decoded object at `start`, if the first message of the file would also accept it.
+    /// Without the name, encoding that JSON again would silently produce the first message.
     pub(crate) fn name_message(&self, start: usize, out: &mut Vec<u8>) {
         let Format::Protobuf(file, message) = &self.0 else { return };
         let Some(first) = file.message(&[0]).filter(|first| first != message) else { return };
-        let has = |name: &str| first.get_field_by_name(name).or_else(|| first.get_field_by_json_name(name)).is_some();
+        let first_has_field =
+            |name: &str| first.get_field_by_name(name).or_else(|| first.get_field_by_json_name(name)).is_some();
+        // This is a trial encoding, whose output and notes of changed values are discarded.
         let accepts = |tree: Tree| {
             tree.as_object().is_some() && Losses::of(|| protobuf::encode(&first, &tree, 0, &mut Vec::new())).0.is_ok()
         };
-        if message.fields().all(|field| protobuf::has_presence(&field) || has(field.name()))
+        // A field without presence is always printed. If the first message lacks one, the trial would fail and is
+        // skipped.
+        if message.fields().all(|field| protobuf::has_presence(&field) || first_has_field(field.name()))
             && tree::parse_data(&String::from_utf8_lossy(&out[start..])).is_ok_and(accepts)
         {
+            // An empty object, `{}`, needs no comma. The new text replaces the opening brace.
             let comma = if out.len() > start + 2 { "," } else { "" };
             out.splice(start..=start, format!("{{\"{TYPE_KEY}\":\"{}\"{comma}", message.full_name()).into_bytes());
         }
@@ -193,6 +204,7 @@ impl Codec {
 
     /// The codec for the Protobuf message that the member `@type` names, unless that is this codec's.
     pub(crate) fn other_message(&self, json: &str) -> Option<Self> {
+        // Searching the text first avoids parsing it in the usual case.
         let own = self.message().filter(|_| json.contains(TYPE_KEY))?;
         let codec = Self::new(&self.schema(), Some(tree::parse_data(json).ok()?.get(TYPE_KEY)?.as_str()?));
         codec.ok().filter(|codec| codec.message() != Some(own))
@@ -212,6 +224,7 @@ impl Codec {
         let decoded = match &self.0 {
             Format::Avro(schema) => schema.deserialize(&avro_datum(schema, payload)),
             Format::Json(_) => serde_json::from_slice(payload).map_err(DataError::new),
+            // Protobuf is decoded through its JSON mapping, which Rust types also follow.
             Format::Protobuf(..) => {
                 let mut json = Vec::new();
                 self.decode_known(payload, &mut json)?;
@@ -227,25 +240,31 @@ impl Codec {
         let tree = || tree::to_tree(value).map_err(Error::InvalidValue);
         if let Format::Json(_) = self.0 {
             let json = serde_json::to_string(value).map_err(|error| invalid(&error))?;
+            // `serde_json` writes NaN and the infinities as null, so only a text with a null needs the check.
             if json.contains("null") && tree()?.has_non_finite() {
                 return Err(invalid(&"JSON has no NaN or infinity; use Avro or Protobuf"));
             }
             return self.encode_json(&json, out);
         }
+
         append(out, |out| {
+            // `Losses::of` collects the changes that the encoding has made to the value, such as rounding.
             let (encoded, mut losses) = Losses::of(|| self.encode_tree(&tree()?, out));
             let reject = |loss| Err(invalid(&format_args!("{loss}; change the schema or the Rust type")));
             encoded.and(losses.next().map_or(Ok(()), reject))
         })
     }
 
+    /// Encodes a parsed JSON value, or one that serde has built from a Rust value.
     pub(crate) fn encode_tree(&self, tree: &Tree, out: &mut Vec<u8>) -> Result<(), Error> {
         append(out, |out| match &self.0 {
             Format::Avro(schema) => encode_avro(schema, tree, out).map_err(Error::InvalidValue),
+            // The 0 is the depth of nesting, at which a whole payload starts.
             Format::Protobuf(_, message) => protobuf::encode(message, tree, 0, out).map_err(Error::InvalidValue),
             Format::Json(_) => {
                 let mut json = String::new();
-                tree.print(Numbers::AsWritten, false, &mut json);
+                let sort_keys = false;
+                tree.print(Numbers::AsWritten, sort_keys, &mut json);
                 self.encode_json(&json, out)
             }
         })
@@ -258,6 +277,7 @@ fn omits_length(schema: &AvroSchema) -> bool {
 }
 
 /// A payload in Avro's own encoding.
+/// That has the length that `omits_length` leaves out.
 fn avro_datum<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Cow<'a, [u8]> {
     if !omits_length(schema) {
         return Cow::Borrowed(payload);
@@ -273,6 +293,7 @@ fn encode_avro(schema: &AvroSchema, value: &Tree, out: &mut Vec<u8>) -> Result<(
     }
     let mut datum = Vec::new();
     schema.encode(value, &mut datum)?;
+    // Reading the value back strips its length.
     out.extend_from_slice(Reader::new(&datum).bytes()?);
     Ok(())
 }

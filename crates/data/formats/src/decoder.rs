@@ -23,6 +23,7 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 pub struct Decoder {
     client: Client,
     /// The context as the prefix of a subject.
+    /// A context is a separate namespace of subjects and ids in the registry. `None` is the default one.
     context: Option<Arc<str>>,
     schemas: Arc<Cache<SchemaId, Result<Schema, Error>>>,
 }
@@ -60,6 +61,7 @@ impl Payload<'_> {
     /// a big-endian `long`, or Protobuf fields that the schema lacks. [`Decoder::is_of_topic`] then decides.
     pub fn may_be_other_data(&self, whole: &[u8], json: &[u8]) -> bool {
         let has_prefix = whole.len() > self.bytes.len();
+        // A small `long` starts with a zero byte, which is also the wire format's magic byte.
         has_prefix && (whole.len() == size_of::<i64>() || (self.codec.message().is_some() && has_unknown_fields(json)))
     }
 
@@ -103,10 +105,12 @@ impl Decoder {
         let context = self.context.as_deref();
         let fetched = async { self.client.resolve(self.client.schema(id, context).await?, context).await }.await;
         match &fetched {
+            // A schema never changes under its id, so it has no lifetime. Its size counts against the cache's limit.
             Ok(resolved) => self.schemas.insert(id, Ok(resolved.schema().clone()), resolved.text_bytes(), None),
             Err(error @ (Error::UnknownSchema(_) | Error::InvalidSchema(_))) => {
                 self.schemas.insert(id, Err(error.clone()), 0, Some(FAILURE_LIFETIME));
             }
+            // Other errors, such as an unreachable registry, say nothing about the id and are not cached.
             Err(_) => {}
         }
         fetched.map(|resolved| resolved.schema().clone())
@@ -117,14 +121,16 @@ impl Decoder {
     pub async fn is_of_topic(&self, id: SchemaId, topic: &str, is_key: bool) -> bool {
         let context = self.context.as_deref();
         let Ok(definition) = self.client.schema(id, context).await else { return false };
-        let has_schema = async |subject: &str| self.client.lookup(subject, &definition, false).await.is_ok();
+        let normalize = false;
+        let has_schema = async |subject: &str| self.client.lookup(subject, &definition, normalize).await.is_ok();
         let name = format!("{}{topic}", context.unwrap_or_default());
         if has_schema(&format!("{name}-{}", if is_key { "key" } else { "value" })).await {
             return true;
         }
 
+        let include_deleted = false;
         // TopicRecordNameStrategy appends the record's name, which has no hyphen.
-        for subject in self.client.subjects(Some(&name), false).await.unwrap_or_default() {
+        for subject in self.client.subjects(Some(&name), include_deleted).await.unwrap_or_default() {
             let record = subject.strip_prefix(&name).and_then(|rest| rest.strip_prefix('-'));
             let is_record = record.is_some_and(|record| !record.contains('-') && !["key", "value"].contains(&record));
             if (subject == name || is_record) && has_schema(&subject).await {
@@ -135,11 +141,13 @@ impl Decoder {
     }
 }
 
+/// Splits a key or a value whose schema is known. The id and Protobuf's message indexes, which select a message of the
+/// file, come from `header` if there is one, and otherwise from a prefix of `bytes`.
 fn split<'a>(schema: &Schema, bytes: &'a [u8], header: Option<&[u8]>) -> Result<Payload<'a>, Error> {
     let (id, mut rest) = SchemaId::read(header.unwrap_or(bytes))?;
     let mut indexes = Vec::new();
     if let Schema::Protobuf(_) = schema {
-        // Some serializers put no indexes in the header for the first message.
+        // Some serializers put no indexes in the header for the first message. The byte 0 encodes that message.
         (indexes, rest) = wire::read_message_indexes(if header.is_some() && rest.is_empty() { &[0] } else { rest })?;
     }
     let codec = Codec::at(schema, &indexes).ok_or_else(|| {

@@ -117,9 +117,11 @@ impl Encoder {
                 return Err(Error::Config("the registry returns no GUIDs; put the id in the prefix".into()));
             }
         };
+
         let codec = Codec::new(selected.schema(), self.options.message.as_deref())?;
         let header = if self.options.is_key { wire::KEY_HEADER } else { wire::VALUE_HEADER };
         let writer = Writer::new(id, codec, self.options.guid_in_header.then_some(header));
+        // Only the latest version can change, so other writers never expire.
         let lifetime = self.options.latest_lifetime.filter(|_| self.options.selection == Selection::Latest);
         self.writers.insert((topic.to_owned(), schema.cloned()), writer.clone(), selected.text_bytes(), lifetime);
         Ok(writer)
@@ -129,6 +131,7 @@ impl Encoder {
     pub fn subject(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Result<String, Error> {
         let record_name = || {
             let name = match schema {
+                // For Protobuf, the name is that of the selected message, which need not be the first of the file.
                 Some(schema) => match Codec::new(schema.schema(), self.options.message.as_deref())?.message() {
                     Some(message) => Some(message.full_name().to_owned()),
                     None => schema.schema().record_name(),
@@ -146,6 +149,7 @@ impl Encoder {
     }
 
     /// The id, the GUID and the schema to write with.
+    /// `own` is the caller's schema. The GUID is `None` if the registry is too old to return one.
     pub(crate) async fn select(
         &self,
         subject: &str,
@@ -165,7 +169,10 @@ impl Encoder {
                 (found.id, found.guid, own()?.clone())
             }
             Selection::Latest => {
-                let latest = client.version(subject, None, false).await?;
+                let latest_version = None;
+                let include_deleted = false;
+                let latest = client.version(subject, latest_version, include_deleted).await?;
+                // `resolve` fetches the schema's references and parses it.
                 (latest.id, latest.guid, client.resolve(latest.definition, Some(subject)).await?)
             }
             Selection::Id(id) => {
@@ -191,9 +198,11 @@ struct Framing {
 }
 
 impl Writer {
+    /// With a `header` name, the id goes into that record header instead of in front of the payload.
     fn new(id: SchemaId, codec: Codec, header: Option<&'static str>) -> Self {
         let mut bytes = Vec::new();
         id.write(&mut bytes);
+        // For Protobuf, the indexes select the message within the file.
         if let Some(indexes) = codec.message_indexes() {
             wire::write_message_indexes(&indexes, &mut bytes);
         }
@@ -227,9 +236,11 @@ impl Writer {
 
     /// Appends the prefix and the encoded JSON text. Its member `@type` may select another Protobuf message.
     pub fn encode_json(&self, json: &str, out: &mut Vec<u8>) -> Result<(), Error> {
+        // Another message needs other indexes. They can change only in the prefix, because the caller adds the header.
         if let Some(codec) = self.0.codec.other_message(json).filter(|_| self.0.header.is_none()) {
             return Self::new(self.0.id, codec, None).encode_json(json, out);
         }
+        // `append` removes the prefix again if the encoding fails.
         append(out, |out| {
             out.extend_from_slice(self.prefix());
             self.0.codec.encode_json(json, out)

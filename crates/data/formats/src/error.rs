@@ -45,11 +45,13 @@ pub enum Error {
 impl Error {
     /// Whether the same call may succeed later. The record itself is then not at fault.
     pub fn is_retriable(&self) -> bool {
+        // The statuses are a request timeout, too many requests, and any server error.
         matches!(self, Self::Unavailable(_) | Self::Registry { status: 408 | 429 | 500.., .. })
     }
 }
 
 /// A mismatch between data and its schema. `Display` gives the path of the field and the reason.
+/// The pair is the path and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataError(Box<(String, String)>);
 

@@ -25,16 +25,20 @@ impl Codec {
         let mut payload = Vec::new();
         let mut json = Vec::new();
         match self.schema() {
+            // Each function takes the path of enclosing types, which is empty at the root.
             Schema::Json(schema) => return json_value(&schema.model, schema.model.root, &[], &mut budget),
+            // If the whole schema is `bytes`, the payload has no length, so this is one zero byte.
             Schema::Avro(schema) if matches!(schema.node(schema.root()).kind, Kind::Bytes) => payload.push(0),
             Schema::Avro(schema) => avro(&schema, schema.root(), &[], &mut budget, &mut payload)?,
             Schema::Protobuf(_) => payload = protobuf(self.message()?, &[], &mut budget)?.encode_to_vec(),
         }
+        // JSON is larger than the payload, because it adds names and escapes.
         self.decode_json_within(&payload, 8 * MAX_STEPS, &mut json).ok()?;
         String::from_utf8(json).ok()
     }
 }
 
+/// The steps that are left of `MAX_STEPS`.
 struct Budget(usize);
 
 impl Budget {
@@ -43,21 +47,26 @@ impl Budget {
     }
 
     /// The path with one more type. `None` if the type contains itself, so that the caller leaves it out.
+    /// It is also `None` beyond the limits on depth and steps.
     fn enter<T: Clone + PartialEq>(&mut self, path: &[T], next: T) -> Option<Vec<T>> {
         self.spend(8)?;
         (path.len() < MAX_DEPTH && !path.contains(&next)).then(|| [path, &[next]].concat())
     }
 }
 
+/// Appends an example of the type `id` in Avro's binary encoding. `None` if there is none, and `out` may then have a
+/// part.
 fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, out: &mut Vec<u8>) -> Option<()> {
     let path = budget.enter(path, id)?;
     let node = schema.node(id);
     let start = out.len();
     match &node.kind {
         Kind::Null => {}
+        // The byte 0 encodes false, the number 0 and an enum's first symbol.
         Kind::Boolean | Kind::Int | Kind::Long | Kind::Enum(_) => out.push(0),
         Kind::Float => out.extend([0; 4]),
         Kind::Double => out.extend([0; 8]),
+        // This is the decimal 0.
         Kind::Bytes if node.logical.is_some() => write_bytes(out, &[0]),
         Kind::String if node.logical == Some(Logical::Uuid) => {
             write_bytes(out, b"00000000-0000-0000-0000-000000000000")
@@ -68,6 +77,7 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
             record.fields.iter().try_for_each(|field| avro(schema, field.node, &path, budget, out))?
         }
         Kind::Array(item) | Kind::Map(item) => {
+            // Write a block with one item. If the item has no example, the value is empty. The count 0 ends it.
             write_long(out, 1);
             if matches!(node.kind, Kind::Map(_)) {
                 write_bytes(out, b"key");
@@ -79,6 +89,7 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
         }
         Kind::Union(branches) => {
             let mut branches: Vec<_> = (0..).zip(branches).collect();
+            // Null is the least useful example, so it is tried last.
             branches.shared_sort_by_key(|(_, branch)| matches!(schema.node(**branch).kind, Kind::Null));
             branches.into_iter().find_map(|(index, branch)| {
                 out.truncate(start);
@@ -90,11 +101,12 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
     Some(())
 }
 
+/// An example message with each field set, except maps and the fields that have no example.
 fn protobuf(kind: &MessageDescriptor, path: &[MessageDescriptor], budget: &mut Budget) -> Option<DynamicMessage> {
     let path = budget.enter(path, kind.clone())?;
     let mut message = DynamicMessage::new(kind.clone());
     if kind.package_name().starts_with("google.") || kind.package_name().starts_with("confluent.") {
-        // The fields of these types have rules of their own.
+        // The fields of these types have rules of their own. They stay empty, or are left out if that is not a value.
         return (!matches!(kind.name(), "Any" | "Value" | "Decimal")).then_some(message);
     }
     for field in kind.fields().filter(|field| !field.is_map()) {
@@ -111,6 +123,7 @@ fn protobuf(kind: &MessageDescriptor, path: &[MessageDescriptor], budget: &mut B
     Some(message)
 }
 
+/// The JSON text of an example for the subschema `id`. `None` if there is none, or the budget has run out.
 fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option<String> {
     let path = budget.enter(path, id)?;
     let mut inner = |id: &Id| json_value(model, *id, &path, budget);
@@ -128,6 +141,7 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
             format!("\"{}\"", String::from_iter(TEXT.chars().cycle().take(length(bounds, "Length", TEXT.len()))))
         }
         Shape::Array(array) => {
+            // `prefix` has the positions of a tuple, and `rest` applies to all further items.
             let items = array.prefix.iter().chain(std::iter::repeat(&array.rest));
             let items = items.take(length(&array.bounds, "Items", array.prefix.len().max(1))).map_while(inner);
             format!("[{}]", Vec::from_iter(items).join(","))
@@ -140,10 +154,12 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         }
         Shape::Combined(combinator, parts) => {
             let mut parts = parts.clone();
+            // Parts with fixed values come first, because the first example that is not null is used.
             parts.shared_sort_by_key(|part| !matches!(model.shape(*part), Shape::Enum(_) | Shape::Const(..)));
             let values: Vec<String> = parts.iter().filter_map(inner).filter(|value| value != "null").collect();
             let members = values.iter().filter_map(|value| value.strip_prefix('{')?.strip_suffix('}'));
             let members: Vec<&str> = members.filter(|members| !members.is_empty()).collect();
+            // For an `allOf` of objects, the members of all parts are merged instead.
             match *combinator == Combinator::All && !members.is_empty() {
                 true => format!("{{{}}}", members.join(",")),
                 false => values.first().map_or("null", String::as_str).to_owned(),
@@ -158,16 +174,20 @@ fn bound(bounds: &[Bound], keyword: &str) -> Option<f64> {
 }
 
 /// The allowed length that is nearest to `usual`.
+/// `noun` completes the keywords of the bounds, as `Items` does for `minItems` and `maxItems`.
 fn length(bounds: &[Bound], noun: &str, usual: usize) -> usize {
     let [min, max] = ["min", "max"].map(|side| bound(bounds, &format!("{side}{noun}")).map(|count| count as usize));
+    // The last limit keeps a huge minimum from exhausting the budget.
     usual.max(min.unwrap_or(0)).min(max.unwrap_or(usize::MAX)).min(MAX_STEPS / 100)
 }
 
+/// The multiple of `multiple_of`, or of 1, that is nearest to 0 within the bounds.
 fn number(bounds: &[Bound], is_integer: bool, multiple_of: Option<&str>) -> f64 {
     let low = bound(bounds, "exclusiveMinimum").map(f64::next_up).or(bound(bounds, "minimum")).unwrap_or(f64::MIN);
     let high = bound(bounds, "exclusiveMaximum").map(f64::next_down).or(bound(bounds, "maximum")).unwrap_or(f64::MAX);
     let step: f64 = multiple_of.and_then(|text| text.parse().ok()).unwrap_or(1.0);
     let nearest = (0_f64.max(low).min(high) / step).round() * step;
+    // Rounding may have left the range, so the neighbours are tried too.
     let fitting =
         [nearest, nearest + step, nearest - step].into_iter().find(|candidate| (low..=high).contains(candidate));
     fitting.unwrap_or(if is_integer { nearest } else { low.midpoint(high) })

@@ -22,6 +22,7 @@ pub fn indent_json(text: &str) -> String {
             continue;
         }
 
+        // An opening bracket takes effect at the next character, so that an empty `{}` or `[]` stays on one line.
         let has_opened = matches!(previous, '{' | '[');
         let closes = matches!(character, '}' | ']');
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
@@ -46,6 +47,7 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
     let old: Vec<_> = old.lines().collect();
     let new: Vec<_> = new.lines().collect();
 
+    // The common lines at the start and at the end need no comparison of pairs.
     let same = |(old, new): &(&&str, &&str)| old == new;
     let head = old.iter().zip(&new).take_while(same).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(same).count();
@@ -54,6 +56,7 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
 
     let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
     let mut edits = marked(' ', &old[..head]);
+    // `i` is the next line of `removed`, and `j` that of `added`. Each step keeps the longer common subsequence.
     let mut i = 0;
     let mut j = 0;
     if removed.len().saturating_mul(added.len()) <= max_pairs.min(MAX_LINE_PAIRS) {

@@ -54,6 +54,7 @@ impl Nesting {
         if !self.is_in_string || bytes.is_empty() {
             return 0;
         }
+        // If the previous piece ended with a backslash, the search starts after the escaped byte.
         let end = string_end(bytes, usize::from(self.is_escaped));
         self.is_in_string = end.is_err();
         self.is_escaped = end.is_err_and(|next| next > bytes.len());
@@ -71,6 +72,7 @@ fn string_end(bytes: &[u8], mut at: usize) -> Result<usize, usize> {
         if bytes[at] == b'"' {
             return Ok(at + 1);
         }
+        // Skip the backslash and the byte that it escapes.
         at += 2;
     }
 }
@@ -87,17 +89,21 @@ pub fn value_length(json: &[u8]) -> Option<usize> {
     match json.first()? {
         b'"' => string_length(json),
         b'{' | b'[' => container_length(json),
+        // A number or a literal ends at a delimiter or at white space.
         _ => json.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' ')).filter(|length| *length > 0),
     }
 }
 
-/// Filters spend most of their time here. Whole strings are skipped, so the depth is the only state.
+/// The length of the array or object that `json` starts with. `None` if it is not closed.
+///
+/// Filters on JSON records spend most of their time here. Whole strings are skipped, so the depth is the only state.
 #[inline]
 fn container_length(json: &[u8]) -> Option<usize> {
     let mut at = 0;
     let mut depth = 0_usize;
     loop {
         match json.get(at)? {
+            // Move to the closing quote, which the increment below steps over.
             b'"' => at += string_length(&json[at..])? - 1,
             b'{' | b'[' => depth += 1,
             b'}' | b']' if depth == 1 => return Some(at + 1),

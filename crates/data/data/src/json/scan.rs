@@ -64,6 +64,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// The slow path of `peek`, which skips white space and comments.
     /// It is separate so that `peek` is small enough to be inlined.
     #[inline(never)]
     fn peek_after_space(&mut self) -> Option<u8> {
@@ -72,6 +73,7 @@ impl<'a> Scanner<'a> {
                 Some(b' ' | b'\n' | b'\r' | b'\t') => 1,
                 Some(b'/') if self.syntax == Syntax::Commented => match &self.text[self.position..] {
                     rest if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
+                    // `end` is relative to the text after `/*`, so the 4 adds both delimiters.
                     rest if rest.starts_with("/*") => rest[2..].find("*/").map_or(rest.len(), |end| end + 4),
                     _ => return Some(b'/'),
                 },
@@ -80,6 +82,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// Skips white space, and consumes `byte` if it is next. Returns whether it was.
     #[inline]
     fn take(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
@@ -108,6 +111,7 @@ impl<'a> Scanner<'a> {
         }
         self.position += 1;
         let has_items = !self.take(close);
+        // An empty array or object is already closed, so the depth stays.
         self.depth += usize::from(has_items);
         Ok(has_items)
     }
@@ -168,6 +172,7 @@ impl<'a> Scanner<'a> {
             self.skip_plain_run();
             match self.byte() {
                 Some(b'"') => break,
+                // The escape is decoded only to check it.
                 Some(b'\\') => self.escape()?,
                 _ => return Err(self.expected("the end of a string")),
             };
@@ -176,6 +181,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
+    /// Consumes and returns the text up to a quote, a backslash or a control character.
     #[inline]
     fn plain_run(&mut self) -> &'a str {
         let start = self.position;
@@ -186,9 +192,12 @@ impl<'a> Scanner<'a> {
     /// Consumes text up to a quote, a backslash or a control character. It checks eight bytes at a time.
     #[inline(always)]
     fn skip_plain_run(&mut self) {
+        // `ONES` has 1 in each byte. `below` sets the high bit of each byte that is less than `limit`, and `equal` that
+        // of each byte that is `byte`. A borrow can also mark later bytes, so only the lowest mark is used.
         const ONES: u64 = u64::MAX / 255;
         let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES * 0x80);
         let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+
         while let Some(chunk) = self.text.as_bytes()[self.position..].first_chunk() {
             let word = u64::from_le_bytes(*chunk);
             let stops = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
@@ -198,6 +207,8 @@ impl<'a> Scanner<'a> {
             }
             self.position += 8;
         }
+
+        // Fewer than eight bytes are left.
         while self.byte().is_some_and(|byte| byte >= 0x20 && byte != b'"' && byte != b'\\') {
             self.position += 1;
         }
@@ -206,10 +217,12 @@ impl<'a> Scanner<'a> {
     /// Consumes an escape. A surrogate without its partner becomes U+FFFD, because UTF-8 cannot hold it.
     fn escape(&mut self) -> Result<char> {
         if let Some(first) = self.code_unit(self.position) {
+            // Each `\uXXXX` has 6 bytes. The second one is consumed only if the two form a surrogate pair.
             let units = std::iter::once(first).chain(self.code_unit(self.position + 6));
             let letter = match char::decode_utf16(units).next() {
                 Some(Ok(letter)) => letter,
                 _ if self.syntax == Syntax::Lenient => {
+                    // The note lets the caller warn that the text was changed.
                     Loss::InvalidText.note();
                     char::REPLACEMENT_CHARACTER
                 }
@@ -218,6 +231,7 @@ impl<'a> Scanner<'a> {
             self.position += 6 * letter.len_utf16();
             return Ok(letter);
         }
+
         let letter = match self.text.as_bytes().get(self.position + 1) {
             Some(byte @ (b'"' | b'\\' | b'/')) => char::from(*byte),
             Some(b'n') => '\n',
@@ -234,6 +248,7 @@ impl<'a> Scanner<'a> {
     /// The value of a `\uXXXX` at `position`.
     fn code_unit(&self, position: usize) -> Option<u16> {
         let digits = self.text.get(position..position + 6)?.strip_prefix("\\u")?;
+        // `from_str_radix` accepts a leading plus sign, but JSON does not.
         u16::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
     }
 
@@ -242,6 +257,7 @@ impl<'a> Scanner<'a> {
         let start = self.position;
         self.position += usize::from(self.byte() == Some(b'-'));
         match self.byte() {
+            // JSON forbids leading zeros, so a 0 is the whole integer part.
             Some(b'0') if self.syntax != Syntax::Lenient => self.position += 1,
             _ => self.digits()?,
         }

@@ -13,9 +13,11 @@ const MAX_FIELDS: usize = 10_000;
 
 /// Appends a schema, with its members in Apache's order.
 pub fn write_schema(out: &mut Vec<u8>, schema: &Schema, options: Options) -> Result<()> {
-    write_field(out, schema, None, options)
+    let field_name = None;
+    write_field(out, schema, field_name, options)
 }
 
+/// Appends a schema as an object. For a field of a struct, `field` is its name, which the same object holds.
 fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options: Options) -> Result<()> {
     write_type(out, &schema.kind, options)?;
     member(out, "optional").extend_from_slice(if schema.optional { b"true" } else { b"false" });
@@ -31,6 +33,7 @@ fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options:
     }
     if !schema.parameters.is_empty() {
         let entries = schema.parameters.iter().map(|(key, value)| (key.clone().into(), value.clone().into()));
+        // The parameters are a map of strings, so they are written without a schema.
         write_payload(member(out, "parameters"), None, &Value::Map(entries.collect()), options)?;
     }
     if let Some(default) = schema.default.as_ref().filter(|default| !default.is_null()) {
@@ -44,8 +47,10 @@ fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options:
     Ok(())
 }
 
+/// Opens a schema's object, and writes its type and its child schemas. The caller closes the object.
 fn write_type(out: &mut Vec<u8>, kind: &Type, options: Options) -> Result<()> {
     out.extend_from_slice(br#"{"type":"#);
+    // `JsonConverter` has its own names for float32 and float64.
     let name = match kind {
         Type::Float32 => "float",
         Type::Float64 => "double",
@@ -95,6 +100,7 @@ impl Node {
         members(input)?.map(Node).ok_or_else(|| Error::data("a schema must be an object"))
     }
 
+    /// The JSON text of a member. Of several with this name, the last counts.
     fn raw(&self, name: &str) -> Option<&Bytes> {
         self.0.iter().rev().find(|(key, _)| **key == *name).map(|(_, text)| text)
     }
@@ -107,6 +113,7 @@ impl Node {
         self.raw(name).map_or(Ok(Value::Null), parse)
     }
 
+    /// The value of a member if it is a string.
     fn text(&self, name: &str) -> Result<Option<Text>> {
         Ok(if let Value::String(text) = self.value(name)? { Some(text) } else { None })
     }
@@ -115,6 +122,7 @@ impl Node {
         Node::new(self.required(name)?)?.schema()
     }
 
+    /// Builds the schema. The default is parsed last, because it is a value of that schema.
     fn schema(&self) -> Result<Schema> {
         let name = self.text("name")?;
         let doc = self.text("doc")?;
@@ -128,6 +136,7 @@ impl Node {
             parts.doc = doc;
             parts.parameters = parameters;
         });
+
         match self.raw("default").filter(|text| **text != "null") {
             Some(text) => {
                 let default = parse_payload(text, Some(&schema), Options::default());
@@ -160,9 +169,11 @@ impl Node {
         })
     }
 
+    /// Parses the fields of a struct. Each is a schema with its name in the member `field`.
     fn fields(&self) -> Result<Vec<Field>> {
         let items = items(self.required("fields")?)?.filter(|items| items.len() <= MAX_FIELDS);
         let items = items.ok_or_else(|| Error::data(format!("`fields` must list at most {MAX_FIELDS} fields")))?;
+
         let mut fields = Vec::with_capacity(items.len());
         let mut names = HashSet::new();
         for item in &items {

@@ -21,6 +21,10 @@ pub fn write_instance(out: &mut Vec<u8>, schema: &Schema, value: &Value, options
     write::<true>(out, Some(schema), value, options)
 }
 
+/// Appends any value. `INSTANCE` selects the format of `write_instance` instead of that of `write_payload`.
+///
+/// Where the output differs from the value, the writer notes a `Loss`, which the caller can collect to warn or to
+/// reject the record.
 fn write<const INSTANCE: bool>(
     out: &mut Vec<u8>,
     schema: Option<&Schema>,
@@ -47,6 +51,7 @@ fn write<const INSTANCE: bool>(
         }
         (Value::Bytes(bytes), None | Some(Type::Bytes)) => write_base64(out, bytes),
         (Value::Decimal(decimal), None | Some(Type::Bytes)) => match schema.map(Schema::logical) {
+            // Base64 holds only the unscaled value, so the number must have the schema's scale.
             Some(Some(Logical::Decimal(scale))) if !options.numeric_decimals => {
                 write_base64(out, decimal.with_scale(scale)?.unscaled());
             }
@@ -83,10 +88,13 @@ pub fn write_utf8_string(out: &mut Vec<u8>, text: &str) {
     write_escaped::<false>(out, text);
 }
 
+/// Appends a JSON string. With `SURROGATES`, characters above U+FFFF are escaped too.
 fn write_escaped<const SURROGATES: bool>(out: &mut Vec<u8>, text: &str) {
+    // In UTF-8, a byte from 0xF0 on starts a character above U+FFFF.
     let needs_escape = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\') | (SURROGATES & (*byte >= 0xF0));
     out.reserve(text.len() + 2);
     out.push(b'"');
+
     let mut rest = text;
     // A fold has no early exit, so the compiler checks many bytes at once.
     if text.as_bytes().iter().fold(false, |found, byte| found | needs_escape(byte)) {
@@ -103,6 +111,7 @@ fn write_escaped<const SURROGATES: bool>(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
+/// Appends the two-character escape of `letter` if it has one, and otherwise `\uXXXX` for each UTF-16 unit.
 fn write_escape(out: &mut Vec<u8>, letter: char) {
     let short = match letter {
         '"' | '\\' => letter as u8,
@@ -122,9 +131,12 @@ fn write_escape(out: &mut Vec<u8>, letter: char) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
+/// Appends null, or the schema's default in its place. Fails if the schema is required and no default applies.
 fn write_null<const INSTANCE: bool>(out: &mut Vec<u8>, schema: Option<&Schema>, options: Options) -> Result<()> {
     if let Some(schema) = schema {
         match &schema.default {
+            // An instance must be valid under its JSON Schema, so a required value takes its default whatever the
+            // option.
             Some(default)
                 if (options.replace_null_with_default || (INSTANCE && !schema.optional)) && !default.is_null() =>
             {
@@ -143,6 +155,7 @@ pub(super) fn write_integer(out: &mut Vec<u8>, number: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
+/// Appends a float as Java prints it. NaN and the infinities become strings.
 /// `write_plain` is a faster printer, which agrees with Java in the range where Java uses no exponent.
 fn write_float<F: Copy + Display + LowerExp + Into<f64>>(
     out: &mut Vec<u8>,
@@ -197,15 +210,18 @@ fn write_map<const INSTANCE: bool>(
     options: Options,
 ) -> Result<()> {
     let (key_schema, value_schema) = schemas.unzip();
+    // An optional key can be null, which an object cannot hold, so an instance then uses the array form.
     let is_object = match key_schema {
         Some(schema) => matches!(schema.kind, Type::String) && !(INSTANCE && schema.optional),
         None => entries.iter().all(|(key, _)| key.as_str().is_some()),
     };
+    // The text before each key, between the key and its value, and after the value.
     let [before, between, after] = match is_object {
         true => ["", ":", ""],
         false if INSTANCE => [r#"{"key":"#, r#","value":"#, "}"],
         false => ["[", ",", "]"],
     };
+
     out.push(if is_object { b'{' } else { b'[' });
     for (index, (key, value)) in entries.iter().enumerate() {
         separate(out, index);
@@ -225,6 +241,7 @@ fn write_map<const INSTANCE: bool>(
     Ok(())
 }
 
+/// Appends a struct as an object. In an instance, a union is only the value of its branch.
 fn write_struct<const INSTANCE: bool>(
     out: &mut Vec<u8>,
     schema: &Schema,
@@ -234,14 +251,18 @@ fn write_struct<const INSTANCE: bool>(
     let fields = schema.fields();
     let has_same_names =
         || row.schema.fields().iter().map(|field| &field.name).eq(fields.iter().map(|field| &field.name));
+    // `is` compares pointers, which avoids comparing the names in the usual case.
     if row.values.len() != fields.len() || !(row.schema.is(schema) || has_same_names()) {
         return Err(Error::data("a struct has other fields than its schema"));
     }
 
     if INSTANCE && schema.name.as_deref() == Some(UNION) {
+        // `member` returns the one field of the union that is set, with its position.
         let Some((index, value)) = row.member()? else { return write_null::<true>(out, Some(schema), options) };
         let start = out.len();
         write_instance(out, &fields[index].schema, value, options)?;
+        // The JSON does not name the branch, so a reader may take an earlier one that also accepts this scalar. Parsing
+        // the output again detects that.
         if index > 0 && !matches!(value, Value::Struct(_) | Value::Array(_) | Value::Map(_)) {
             let read = super::parse_instance(&out[start..].to_vec().into(), schema, options)?;
             Loss::OtherBranch.note_if(read.get(&fields[index].name).is_none_or(Value::is_null));

@@ -22,6 +22,7 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Starts at the first byte of `payload`.
     pub fn new(payload: &'a [u8]) -> Self {
+        // A byte can be nested in up to `MAX_DATA_DEPTH` records, and is part of one field in each of them.
         let fields_left = payload.len().saturating_mul(MAX_DATA_DEPTH).saturating_add(MAX_EMPTY_VALUES);
         Self { rest: payload, depth: 0, items_left: payload.len() + MAX_EMPTY_VALUES, fields_left }
     }
@@ -35,6 +36,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Call this before the contents of a record, with its number of fields, or of an array or a map, with 0.
+    /// Fails beyond the limit on the depth, or on the number of fields that the payload's size allows.
     #[inline]
     pub fn enter(&mut self, fields: usize) -> Read<()> {
         self.depth += 1;
@@ -55,10 +57,13 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn long(&mut self) -> Read<i64> {
         let mut zigzag = 0_u64;
+        // A varint has 7 bits in each byte, the lowest first, so 64 bits take at most 10 bytes.
         for (index, &byte) in self.rest.iter().take(10).enumerate() {
             zigzag |= u64::from(byte & 0x7f) << (7 * index);
+            // A byte without the high bit is the last. The tenth byte has room for only one bit.
             if byte < 0x80 && (index < 9 || byte < 2) {
                 self.rest = &self.rest[index + 1..];
+                // Zigzag encoding keeps the sign in the lowest bit.
                 return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
             }
         }
@@ -122,7 +127,7 @@ impl<'a> Reader<'a> {
     pub fn block(&mut self) -> Read<usize> {
         let count = self.long()?;
         if count < 0 {
-            // The block's size in bytes.
+            // A negative count is followed by the block's size in bytes, which only serves to skip the block.
             self.long()?;
         }
         let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
@@ -142,6 +147,7 @@ impl<'a> Reader<'a> {
         self.choice(&enumeration.symbols, "enum").map(String::as_str)
     }
 
+    /// Reads an index and returns that one of `choices`. `what` names the type in the error.
     #[inline]
     fn choice<'s, T>(&mut self, choices: &'s [T], what: &str) -> Read<&'s T> {
         let index = self.long()?;

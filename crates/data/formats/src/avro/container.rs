@@ -26,17 +26,21 @@ pub fn header(schema: &str, compression: Compression, marker: &[u8; 16]) -> Vec<
 
 /// Returns the start of a file, with additional keys and values in its metadata.
 pub fn header_with(entries: &[(&str, &str)], schema: &str, compression: Compression, marker: &[u8; 16]) -> Vec<u8> {
+    // Avro's name of the codec is the variant's name in lower case.
     let codec = format!("{compression:?}").to_lowercase();
     let mut out = MAGIC.to_vec();
+    // The metadata is an Avro map with one block: the caller's entries, the schema and the codec.
     write_long(&mut out, entries.len() as i64 + 2);
     for (key, value) in entries.iter().chain(&[("avro.schema", schema), ("avro.codec", &codec)]) {
         write_bytes(&mut out, key.as_bytes());
         write_bytes(&mut out, value.as_bytes());
     }
+    // The count 0 ends the map.
     [&out[..], &[0], marker].concat()
 }
 
 /// A block of `count` rows.
+/// `rows` is their binary encoding, and `marker` is the sync marker from the file's header.
 pub fn block(count: usize, rows: Vec<u8>, compression: Compression, marker: &[u8; 16]) -> io::Result<Vec<u8>> {
     let content = match compression {
         Compression::Null => rows,
@@ -45,11 +49,13 @@ pub fn block(count: usize, rows: Vec<u8>, compression: Compression, marker: &[u8
             encoder.write_all(&rows).and_then(|()| encoder.finish())?
         }
         Compression::Snappy => {
+            // Avro follows Snappy's output with the CRC-32 of the uncompressed rows.
             let mut checksum = flate2::Crc::new();
             checksum.update(&rows);
             [&snap::raw::Encoder::new().compress_vec(&rows)?[..], &checksum.sum().to_be_bytes()].concat()
         }
     };
+
     let mut sizes = Vec::new();
     [count, content.len()].into_iter().for_each(|size| write_long(&mut sizes, size as i64));
     Ok([&sizes[..], &content, marker].concat())
@@ -78,6 +84,7 @@ impl<'a> Blocks<'a> {
         let mut reader = Reader::new(file.strip_prefix(MAGIC).ok_or_else(|| DataError::new("it is no Avro file"))?);
         let mut schema = "";
         let mut codec = "null";
+        // The metadata is an Avro map, whose blocks end with the count 0. Other keys are skipped.
         while let count @ 1.. = reader.block()? {
             for _ in 0..count {
                 match reader.string()? {
@@ -110,6 +117,7 @@ impl<'a> Blocks<'a> {
     }
 }
 
+/// Decompresses a block with the codec that the header names. Fails if that produces more than `max_bytes`.
 fn decompress<'a>(codec: &str, block: &'a [u8], max_bytes: usize) -> io::Result<Cow<'a, [u8]>> {
     let too_large = || io::Error::other(format!("a block has more than {max_bytes} bytes"));
     let decoder: &mut dyn Read = match codec {
@@ -127,6 +135,7 @@ fn decompress<'a>(codec: &str, block: &'a [u8], max_bytes: usize) -> io::Result<
     };
 
     let mut rows = Vec::new();
+    // One extra byte shows whether the block exceeds the limit.
     decoder.take((max_bytes as u64).saturating_add(1)).read_to_end(&mut rows)?;
     if rows.len() > max_bytes { Err(too_large()) } else { Ok(rows.into()) }
 }

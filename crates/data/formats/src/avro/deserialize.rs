@@ -12,6 +12,7 @@ use crate::wire::Guid;
 type Decoded<T> = Result<T, DataError>;
 
 impl AvroSchema {
+    /// Decodes a whole payload. Fails if bytes are left after the value.
     pub(crate) fn deserialize<'de, T: de::Deserialize<'de>>(&self, payload: &'de [u8]) -> Decoded<T> {
         let mut reader = Reader::new(payload);
         let value = T::deserialize(Datum::new(self, self.root, &mut reader)?)?;
@@ -27,6 +28,7 @@ struct Datum<'a, 'de> {
 }
 
 impl<'a, 'de> Datum<'a, 'de> {
+    /// Starts a value of the type `id`. For a union, it reads the index and takes that branch.
     fn new(schema: &'a AvroSchema, id: NodeId, reader: &'a mut Reader<'de>) -> Decoded<Self> {
         let mut node = schema.node(id);
         if let Kind::Union(branches) = &node.kind {
@@ -53,6 +55,7 @@ impl<'a, 'de> Datum<'a, 'de> {
                 return Ok(Some(Guid(self.binary()?.try_into().map_err(DataError::new)?).to_string()));
             }
             Some(Logical::Decimal { scale, .. }) => logical::write_decimal(self.binary()?, scale, &mut text)?,
+            // The other logical types are dates and times. An int has the same encoding as a long.
             Some(_) => self
                 .node
                 .temporal()
@@ -63,7 +66,9 @@ impl<'a, 'de> Datum<'a, 'de> {
         String::from_utf8(text).map(Some).map_err(DataError::new)
     }
 
+    /// Starts an array or a map with items of the type `inner`, or a record with `fields`.
     fn contents(self, inner: Option<NodeId>, fields: &'a [Field]) -> Decoded<Contents<'a, 'de>> {
+        // The reader counts the nesting and the fields against its limits. `Contents::finish` leaves the level.
         self.reader.enter(fields.len())?;
         Ok(Contents { schema: self.schema, reader: self.reader, inner, fields, left_in_block: 0, is_done: false })
     }
@@ -73,7 +78,9 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     type Error = DataError;
 
     fn deserialize_any<V: Visitor<'de>>(mut self, visitor: V) -> Decoded<V::Value> {
+        // Scalars return at once. A container continues with its item type, or with its fields.
         let (inner, fields) = match &self.node.kind {
+            // `new` has resolved unions, so only null occurs here.
             Kind::Null | Kind::Union(_) => return visitor.visit_unit(),
             Kind::Boolean => return visitor.visit_bool(self.reader.boolean()?),
             Kind::Int => return visitor.visit_i32(self.reader.int()?),
@@ -86,12 +93,14 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
             Kind::Bytes | Kind::Fixed(_) => {
                 return match self.logical_text()? {
                     Some(text) => visitor.visit_string(text),
+                    // As in Avro's JSON encoding, each byte becomes the character with its code.
                     None => visitor.visit_string(self.binary()?.iter().copied().map(char::from).collect()),
                 };
             }
             Kind::Array(inner) | Kind::Map(inner) => (Some(*inner), &[][..]),
             Kind::Record(record) => (None, &record.fields[..]),
         };
+
         let is_array = matches!(self.node.kind, Kind::Array(_));
         let mut contents = self.contents(inner, fields)?;
         let value = if is_array { visitor.visit_seq(&mut contents) } else { visitor.visit_map(&mut contents) }?;
@@ -117,6 +126,7 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         self.deserialize_f64(visitor)
     }
 
+    /// A decimal is converted through its text, so that it can be read into a float.
     fn deserialize_f64<V: Visitor<'de>>(mut self, visitor: V) -> Decoded<V::Value> {
         if !matches!(self.node.logical, Some(Logical::Decimal { .. })) {
             return self.deserialize_any(visitor);
@@ -132,6 +142,7 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         self.deserialize_bytes(visitor)
     }
 
+    /// Bytes are presented as a sequence, which is what `Vec<u8>` and `[u8; N]` request.
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Decoded<V::Value> {
         if !self.is_binary() {
             return self.deserialize_any(visitor);
@@ -154,6 +165,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Decoded<V::Value> {
+        // The label is the type's full name, or a word such as `long`. `is_called` is the looser match, which ignores
+        // the namespace and case.
         let by_label = variants.iter().find(|variant| self.node.label() == **variant);
         match (by_label.or_else(|| variants.iter().find(|variant| self.node.is_called(variant))), &self.node.kind) {
             (Some(name), _) => visitor.visit_enum(Variant { name, datum: self }),
@@ -166,6 +179,7 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        // The value must still be consumed. As bytes, a binary value is skipped without a conversion to text.
         self.deserialize_bytes(IgnoredAny)?;
         visitor.visit_unit()
     }
@@ -181,13 +195,16 @@ struct Contents<'a, 'de> {
     reader: &'a mut Reader<'de>,
     /// The type of the items. `None` for a record.
     inner: Option<NodeId>,
+    /// The fields of a record that are not yet read. Empty for an array or a map.
     fields: &'a [Field],
     left_in_block: usize,
     is_done: bool,
 }
 
 impl Contents<'_, '_> {
+    /// Advances to the next item of an array or a map, and returns whether there is one.
     fn has_next_item(&mut self) -> Decoded<bool> {
+        // Items come in blocks, each after its count. The count 0 ends the value.
         if self.left_in_block == 0 && !self.is_done {
             self.left_in_block = self.reader.block()?;
             self.is_done = self.left_in_block == 0;
@@ -196,6 +213,7 @@ impl Contents<'_, '_> {
         Ok(!self.is_done)
     }
 
+    /// Ends the value. Fails if the visitor has stopped early, as that of a short tuple does.
     fn finish(mut self) -> Decoded<()> {
         if !self.fields.is_empty() || (self.inner.is_some() && self.has_next_item()?) {
             return Err(DataError::new("the value has more items than the type takes"));
@@ -217,15 +235,18 @@ impl<'de> de::MapAccess<'de> for Contents<'_, 'de> {
     type Error = DataError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Decoded<Option<K::Value>> {
+        // A record's keys come from the schema, and a map's from the payload.
         let key = match self.fields.first() {
             Some(field) => &field.name,
             None if self.inner.is_some() && self.has_next_item()? => self.reader.string()?,
             None => return Ok(None),
         };
+        // `MapKey` parses the string if the Rust map has numbers or booleans as its keys.
         seed.deserialize(crate::tree::MapKey(key)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Decoded<V::Value> {
+        // `segment` is this value's part of the path in an error.
         let (id, segment) = match (self.fields.split_off_first(), self.inner) {
             (Some(field), _) => (field.node, field.name.as_str()),
             (None, Some(inner)) => (inner, "[]"),
@@ -237,6 +258,7 @@ impl<'de> de::MapAccess<'de> for Contents<'_, 'de> {
     }
 }
 
+/// A branch of a union, presented as the variant `name` of a Rust enum.
 struct Variant<'a, 'de> {
     name: &'static str,
     datum: Datum<'a, 'de>,

@@ -18,15 +18,20 @@ const MAX_STEPS_PER_VALUE: usize = 256;
 type Encoded<T = ()> = Result<T, DataError>;
 
 impl AvroSchema {
+    /// Appends the encoding of `value`. After an error, `out` may have a part of it.
     pub(crate) fn encode(&self, value: &Tree, out: &mut Vec<u8>) -> Encoded {
-        Encoder::new(self, value, out).value(self.root, value, 0)
+        let depth = 0;
+        Encoder::new(self, value, out).value(self.root, value, depth)
     }
 
     /// The branch of a union that the JSON text of a scalar is encoded as.
+    /// `None` if no branch accepts it.
     pub(super) fn branch_for(&self, union: NodeId, branches: &[NodeId], json: &[u8]) -> Option<NodeId> {
         let tree = tree::parse_data(str::from_utf8(json).ok()?).ok()?;
         let mut out = Vec::new();
+        // This is only a trial. `Losses::of` keeps its notes of changed values, such as rounding, from the caller.
         Losses::of(|| Encoder::new(self, &tree, &mut out).value(union, &tree, 0)).0.ok()?;
+        // The encoding starts with the index of the chosen branch.
         Reader::new(&out).branch(branches).ok()
     }
 
@@ -50,6 +55,8 @@ impl<'a> Encoder<'a> {
         Self { schema, out, steps_left: MAX_COMPARISON_STEPS + MAX_STEPS_PER_VALUE * value.count(), is_default: false }
     }
 
+    /// The error for a value that the type `id` does not accept. It shows an example of a logical type, or an enum's
+    /// symbols.
     fn mismatch(&self, id: NodeId, tree: &Tree) -> DataError {
         let node = self.schema.node(id);
         let example = match &node.kind {
@@ -59,12 +66,15 @@ impl<'a> Encoder<'a> {
         let expected = match (example, &node.kind) {
             (Some(example), Kind::Union(_)) => format!("{} with {example}", self.schema.describe(id)),
             (Some(example), _) => example.to_owned(),
-            (None, Kind::Enum(it)) => format!("{} ({})", self.schema.describe(id), listed(&it.symbols)),
+            (None, Kind::Enum(enumeration)) => {
+                format!("{} ({})", self.schema.describe(id), listed(&enumeration.symbols))
+            }
             (None, _) => self.schema.describe(id),
         };
         DataError::new(format_args!("expected {expected}, found {}", tree.summary()))
     }
 
+    /// Encodes a field's default. The default is not the caller's data, so notes of changes to it are discarded.
     fn default(&mut self, id: NodeId, default: &Tree, depth: usize) -> Encoded {
         let was_default = std::mem::replace(&mut self.is_default, true);
         let (result, _) = Losses::of(|| self.value(id, default, depth));
@@ -72,11 +82,13 @@ impl<'a> Encoder<'a> {
         result
     }
 
+    /// Encodes `tree` as the type `id`. `depth` is the number of enclosing records, arrays and maps.
     fn value(&mut self, id: NodeId, tree: &Tree, depth: usize) -> Encoded {
         if self.steps_left == 0 || self.out.len() > MAX_DECODED_BYTES {
             return Err(DataError::new("matching the value to the schema takes too many steps or bytes"));
         }
         self.steps_left -= 1;
+
         match (&self.schema.node(id).kind, &tree.value) {
             (Kind::Union(branches), _) => self.union(id, branches, tree, depth),
             (Kind::Record(_) | Kind::Array(_) | Kind::Map(_), _) if depth == MAX_DATA_DEPTH => {
@@ -93,6 +105,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Encodes an array, or a map if the items have keys, as a single block of the item type `inner`.
     fn block<'t>(
         &mut self,
         inner: NodeId,
@@ -110,43 +123,52 @@ impl<'a> Encoder<'a> {
                 || key.map_or_else(|| format!("[{index}]"), |key| format!("[{:?}]", tree::shorten(key.clone())));
             self.value(inner, item, depth).map_err(|error| error.within(&segment()))?;
         }
+        // The count 0 ends the value.
         self.out.push(0);
         Ok(())
     }
 
+    /// Encodes an object's members in the order of the record's fields. Fails on a member that is not a field.
     fn record(&mut self, record: &Record, members: &Members, depth: usize) -> Encoded {
-        let mut used = 0;
-        let mut missing = None;
+        let mut matched_members = 0;
+        let mut first_missing = None;
         for field in &record.fields {
             let given = members.get(&field.name);
-            used += usize::from(given.is_some());
+            matched_members += usize::from(given.is_some());
             let result = match (given, &field.default) {
                 (Some(given), _) => self.value(field.node, given, depth),
                 (None, Some(default)) => self.default(field.node, default, depth),
                 (None, None) => {
+                    // A field without a default may still be left out if its type allows null.
                     let null = self.value(field.node, &Tree::new(Value::Null), depth);
-                    missing = missing.or(null.is_err().then_some(field));
+                    first_missing = first_missing.or(null.is_err().then_some(field));
                     Ok(())
                 }
             };
             result.map_err(|error| error.within(&field.name))?;
         }
-        // An unknown member comes first, because it is often the missing field misspelled.
-        if used < members.len() && !self.is_default {
+
+        // An unknown member is reported first, because it is often the missing field misspelled.
+        // In a default, unknown members are ignored.
+        if matched_members < members.len() && !self.is_default {
             let unknown = members.keys().find(|key| record.fields.iter().all(|field| field.name != **key));
             let unknown = tree::shorten(unknown.cloned().unwrap_or_default());
             return Err(DataError::new(format_args!("{} has no field {unknown:?}", record.name.full())));
         }
-        missing
+        first_missing
             .map_or(Ok(()), |field| Err(DataError::new("the field is missing and has no default").within(&field.name)))
     }
 
     /// Takes the branch that a wrapper or a Rust struct names, or else the first that accepts the plain value.
+    /// A wrapper is an object such as `{"long": 7}`, whose only key names a branch.
     fn union(&mut self, id: NodeId, branches: &[NodeId], tree: &Tree, depth: usize) -> Encoded {
         let schema = self.schema;
         let start = self.out.len();
         let is_default = self.is_default;
         let nodes = || branches.iter().map(|branch| schema.node(*branch));
+
+        // Finds the branch with this label (its full name, or a word such as `long`), or else the only branch that
+        // matches without the namespace and case.
         let called = |name: &str| {
             let mut similar = nodes().enumerate().filter(|(_, node)| node.is_called(name)).map(|(index, _)| index);
             nodes()
@@ -157,26 +179,37 @@ impl<'a> Encoder<'a> {
         let wrapped = wrapper.and_then(|(label, inner)| Some((called(label)?, inner)));
         let is_labelled =
             !self.is_default && wrapper.is_some_and(|(label, _)| nodes().any(|node| node.label() == label));
+
+        // The branch that the value names, with the value to encode in it. `origin` is the Rust type that serde made
+        // the tree from, and `None` for JSON text. An enum variant may name a branch loosely, a JSON key must be the
+        // exact label, and a struct selects the branch with its name.
         let named = match (tree.origin, &tree.value) {
             (Some("variant"), _) => wrapped,
             (None, _) => wrapped.filter(|_| is_labelled),
             (Some(name), Value::Object(_)) if name != "map" => called(name).map(|index| (index, tree)),
             _ => None,
         };
+
+        // The other candidates are the branches that may accept the plain value, and then a loosely named wrapper.
         let has_double = || nodes().any(|node| matches!(node.kind, Kind::Double));
         let plain = nodes().enumerate().filter(|(index, node)| match node.kind {
+            // A number prefers the double, which keeps more digits.
             Kind::Float if has_double() && !is_default => false,
+            // The named branch is tried first, so it is not tried again with the same value.
             _ => {
                 may_accept(node, tree)
                     && !named.is_some_and(|(branch, value)| branch == *index && std::ptr::eq(value, tree))
             }
         });
         let choices = plain.map(|(index, _)| (index, tree)).chain(wrapped.filter(|_| named.is_none()));
+
         let mut write = |(index, tree): (usize, &Tree)| {
             self.out.truncate(start);
             write_long(self.out, index as i64);
             self.value(branches[index], tree, depth)
         };
+        // `Losses::avoid` takes the first choice that keeps the value unchanged, or else the first that succeeds. If
+        // all fail, the error of the named branch is the one to report.
         let written = match named.map(&mut write) {
             Some(Err(error)) => Losses::avoid(choices, write).filter(Result::is_ok).or(Some(Err(error))),
             None => Losses::avoid(choices, write),
@@ -185,8 +218,10 @@ impl<'a> Encoder<'a> {
         written.unwrap_or_else(|| Err(self.mismatch(id, tree)))
     }
 
+    /// Encodes a value of a type without children. Any other pair of type and value is a mismatch.
     fn scalar(&mut self, id: NodeId, tree: &Tree) -> Encoded {
         let node = self.schema.node(id);
+        // A decimal is usually given as its digits. Its raw bytes are handled below, like other bytes.
         if let (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { scale, .. })) =
             (&tree.value, node.logical)
             && !self.is_default
@@ -197,6 +232,7 @@ impl<'a> Encoder<'a> {
             }
             return node.encode_decimal(&logical::parse_decimal(digits, scale)?, self.out).map_err(DataError::new);
         }
+
         let written = match (&node.kind, &tree.value) {
             (Kind::Null, Value::Null) => Some(()),
             (Kind::Boolean, Value::Bool(value)) => {
@@ -204,6 +240,7 @@ impl<'a> Encoder<'a> {
                 Some(())
             }
             (Kind::Int | Kind::Long, _) => integer(node, tree).map(|value| write_long(self.out, value)),
+            // Outside a default, a string is a float only if it names NaN or an infinity.
             (Kind::Float | Kind::Double, Value::String(text)) if !self.is_default && !float::is_name(text) => None,
             (Kind::Float, _) => tree.as_f32().map(|value| self.out.extend(value.to_le_bytes())),
             (Kind::Double, _) => tree.as_f64().map(|value| self.out.extend(value.to_le_bytes())),
@@ -222,12 +259,15 @@ impl<'a> Encoder<'a> {
         written.ok_or_else(|| self.mismatch(id, tree))
     }
 
+    /// The content of a bytes or a fixed. `None` if the value has no such form.
     fn bytes<'v>(node: &Node, value: &'v Value) -> Option<Cow<'v, [u8]>> {
         let bytes = match (value, node.logical) {
             (Value::Bytes(bytes), _) => return Some(Cow::Borrowed(bytes)),
+            // 36 is the length of a UUID with hyphens.
             (Value::String(text), Some(Logical::Uuid)) if text.len() == 36 => {
                 Guid::parse(text).map(|uuid| uuid.0.to_vec())
             }
+            // As in Avro's JSON encoding, each character is one byte.
             (Value::String(text), _) => text.chars().map(|c| u8::try_from(c).ok()).collect(),
             (Value::Array(items), _) => items.iter().map(|item| u8::try_from(item.as_i64()?).ok()).collect(),
             _ => None,
@@ -252,10 +292,13 @@ fn listed(symbols: &[String]) -> String {
 /// Rules out most branches of a union without building an error.
 fn may_accept(node: &Node, tree: &Tree) -> bool {
     match (&node.kind, &tree.value) {
+        // A Rust float that is NaN or infinite is a string in the tree, but must not take a branch for text.
         (Kind::String | Kind::Bytes | Kind::Enum(_), Value::String(_)) if tree.has_non_finite() => false,
+        // A date or a time may be given as text, and a decimal as a number.
         (Kind::Int | Kind::Long, Value::String(_)) | (Kind::Bytes | Kind::Fixed(_), Value::Number(_)) => {
             node.logical.is_some()
         }
+        // A Rust string stays a string, even if it reads `NaN`.
         (Kind::Float | Kind::Double, Value::String(text)) => float::is_name(text) && tree.origin != Some("str"),
         (Kind::Null, Value::Null)
         | (Kind::Boolean, Value::Bool(_))
@@ -281,8 +324,10 @@ fn example(node: &Node) -> Option<&'static str> {
     })
 }
 
+/// The number for an int or a long, from a number or from the text of a date or a time. `None` if it does not fit.
 fn integer(node: &Node, tree: &Tree) -> Option<i64> {
     let value = tree.as_i64().or_else(|| data::time::parse(node.temporal()?, tree.as_str()?))?;
+    // The origin `ms` marks Connect's times and timestamps, whose milliseconds are converted to the schema's unit.
     let value = match node.temporal().filter(|_| tree.origin == Some("ms")) {
         Some(target) => Temporal::Timestamp(TimeUnit::Millis).convert(value, target)?,
         None => value,

@@ -10,6 +10,7 @@ use crate::DataError;
 use crate::schema::limits::MAX_DECIMAL_DIGITS;
 
 /// A registered schema may declare a fixed of any size.
+/// This limits the bytes that pad a decimal to that size.
 const MAX_DECIMAL_PADDING: usize = 1 << 16;
 
 impl Node {
@@ -28,11 +29,14 @@ impl Node {
     pub(crate) fn encode_decimal(&self, decimal: &Decimal, out: &mut Vec<u8>) -> data::Result<()> {
         let decimal = match self.logical {
             Some(Logical::Decimal { precision, scale }) => {
+                // A scale beyond `i32` saturates, and `fit` rejects it.
                 &decimal.fit(precision, scale.try_into().unwrap_or(i32::MAX))?
             }
             _ => decimal,
         };
+
         let bytes = decimal.unscaled();
+        // A fixed is filled from the left with the sign. Bytes get their length instead.
         if let Kind::Fixed(fixed) = &self.kind {
             let padding = fixed.size.checked_sub(bytes.len()).filter(|padding| *padding <= MAX_DECIMAL_PADDING);
             let padding = padding.ok_or_else(|| data::Error::data("the decimal does not fit the size of its fixed"))?;
@@ -47,9 +51,11 @@ impl Node {
 
 /// Appends a decimal as a JSON number with all its digits.
 pub(super) fn write_decimal(bytes: &[u8], scale: u32, out: &mut Vec<u8>) -> Result<(), DataError> {
+    // A byte holds more than two digits, so half as many bytes are enough for the limit.
     if bytes.len() > MAX_DECIMAL_DIGITS / 2 {
         return Err(too_many_digits());
     }
+    // With a huge scale, the plain form would have that many zeros, so the scale is written as an exponent.
     let has_exponent = scale as usize > MAX_DECIMAL_DIGITS;
     decimal::write_plain(bytes, if has_exponent { 0 } else { scale.cast_signed() }, out);
     if has_exponent { write!(out, "e-{scale}").map_err(DataError::new) } else { Ok(()) }
@@ -58,6 +64,7 @@ pub(super) fn write_decimal(bytes: &[u8], scale: u32, out: &mut Vec<u8>) -> Resu
 /// Parses a number that is within the limit on digits at this scale.
 pub(super) fn parse_decimal(number: &str, scale: u32) -> Result<Decimal, DataError> {
     let (_, digits, exponent) = decimal::parts(number).ok_or_else(too_many_digits)?;
+    // The sum is the number of digits of the unscaled value. Checking it first bounds the cost of rescaling.
     if (digits.len() as i64 + exponent + i64::from(scale)).abs() > MAX_DECIMAL_DIGITS as i64 {
         return Err(too_many_digits());
     }

@@ -14,6 +14,7 @@ const FIELD_ATTRIBUTES: &[&str] = &["name", "type", "doc", "default", "order", "
 type Parsed<T> = Result<T, SchemaError>;
 
 impl AvroSchema {
+    /// Parses `text` after its references, whose named types it may use.
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference], origin: Origin) -> Parsed<Self> {
         let mut parser = Parser::default();
         for reference in references {
@@ -21,18 +22,22 @@ impl AvroSchema {
         }
         let root = parser.document(text)?;
         let schema = Self { nodes: parser.nodes, root, first_own: parser.first_own };
+
         // The stored text defines each type at its first use, so it can nest deeper than this text.
+        // A schema whose stored text, here without normalization, could not be parsed again is rejected.
         if parser.has_forward_references && tree::parse(&schema.print(false)).is_err() {
             return Err(SchemaError::new(format!(
                 "with each type defined at its first use, the schema nests deeper than the limit of {MAX_JSON_NESTING}"
             )));
         }
+        // Only a schema that is about to be registered is checked. Older registries have stored invalid defaults.
         if origin == Origin::New {
             schema.check_defaults(text)?;
         }
         Ok(schema)
     }
 
+    /// Checks the field defaults of the schema's own records, which follow the nodes of its references.
     fn check_defaults(&self, text: &str) -> Parsed<()> {
         let mut steps = 0;
         for node in &self.nodes[self.first_own..] {
@@ -54,6 +59,7 @@ impl AvroSchema {
         Ok(())
     }
 
+    /// Whether `value` is a valid default of the type `id`. It is also false once `steps` exceeds its limit.
     fn is_valid_default(&self, id: NodeId, value: &Tree, steps: &mut usize) -> bool {
         *steps += 1;
         match (&self.node(id).kind, &value.value) {
@@ -83,6 +89,7 @@ impl AvroSchema {
     }
 }
 
+/// Collects the types of a schema and of its references in one list of nodes. Each of these texts is a document.
 #[derive(Default)]
 struct Parser<'a> {
     text: &'a str,
@@ -100,10 +107,12 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Parses one document and returns its root. Fails at the first use of a type that is still undefined at its end.
     fn document(&mut self, text: &'a str) -> Parsed<NodeId> {
         self.text = text;
         self.first_own = self.nodes.len();
-        let root = self.schema(&tree::parse_with_comments(text)?, "")?;
+        let no_namespace = "";
+        let root = self.schema(&tree::parse_with_comments(text)?, no_namespace)?;
         match self.undefined.values().map(|(_, used)| used).min_by_key(|used| used.at) {
             Some(used) => {
                 Err(self.error(used, format!("unknown type {}; define it, or add a reference", used.excerpt())))
@@ -140,8 +149,10 @@ impl<'a> Parser<'a> {
         ))
     }
 
+    /// Appends a node. The attributes of `definition` that Avro does not define become its properties.
     fn add(&mut self, kind: Kind, definition: &Tree) -> NodeId {
         let mut properties = other_attributes(definition, TYPE_ATTRIBUTES);
+        // An enum keeps its default in `Kind::Enum`, so that is not a property.
         if matches!(kind, Kind::Enum(_)) {
             properties.shift_remove("default");
         }
@@ -150,6 +161,7 @@ impl<'a> Parser<'a> {
         NodeId(self.nodes.len() - 1)
     }
 
+    /// Parses a type: a union, a name, or an object. `namespace` applies to names that have none.
     fn schema(&mut self, tree: &Tree, namespace: &str) -> Parsed<NodeId> {
         let type_name = match &tree.value {
             Value::Array(branches) => return self.union(tree, branches, namespace),
@@ -157,6 +169,7 @@ impl<'a> Parser<'a> {
             Value::Object(_) => self.string(self.required(tree, "type")?, "\"type\"")?,
             _ => return Err(self.error(tree, format!("expected a type, found {}", tree.excerpt()))),
         };
+        // Complex types need the object form. A bare word that is not a primitive refers to a named type.
         let kind = match (type_name, tree.as_object().is_some()) {
             ("record" | "error" | "enum" | "fixed", true) => return self.named(tree, type_name, namespace),
             ("array", true) => Kind::Array(self.schema(self.required(tree, "items")?, namespace)?),
@@ -169,6 +182,7 @@ impl<'a> Parser<'a> {
         Ok(self.add(kind, tree))
     }
 
+    /// Parses a record, an enum or a fixed, and returns the id of its first definition.
     /// Java's parser accepts a second definition of a type if it equals the first.
     fn named(&mut self, tree: &Tree, type_name: &str, namespace: &str) -> Parsed<NodeId> {
         let id = match type_name {
@@ -176,8 +190,11 @@ impl<'a> Parser<'a> {
             "fixed" => self.fixed(tree, namespace)?,
             _ => self.record(tree, type_name == "error", namespace)?,
         };
+
         let name = self.nodes[id.0].label();
         let first = self.names.get(name).copied().unwrap_or(id);
+        // The first definition must have ended before it can be compared, so a record cannot be redefined within
+        // itself.
         if first == id {
             self.complete.insert(id);
         } else if self.complete.contains(&first) && self.is_equal(first, id) {
@@ -189,7 +206,9 @@ impl<'a> Parser<'a> {
         Ok(first)
     }
 
+    /// Whether two definitions are equal, apart from their docs and aliases.
     fn is_equal(&self, a: NodeId, b: NodeId) -> bool {
+        // Nested named types are compared by id, which also ends the recursion of a recursive type.
         let same = |a: &NodeId, b: &NodeId| a == b || self.nodes[a.0].name().is_none() && self.is_equal(*a, *b);
         let same_field = |(a, b): (&Field, &Field)| {
             (&a.name, a.default_json(), a.order) == (&b.name, b.default_json(), b.order) && same(&a.node, &b.node)
@@ -209,6 +228,7 @@ impl<'a> Parser<'a> {
         is_same_kind && a.properties().collect::<HashSet<_>>() == b.properties().collect::<HashSet<_>>()
     }
 
+    /// Resolves a name in `namespace`, or else as it is given.
     /// A type that is not defined yet gets a node with its name, which the definition replaces.
     fn lookup(&mut self, at: &Tree, given: &str, namespace: &str) -> Parsed<NodeId> {
         let name = Name::new(given, namespace);
@@ -217,6 +237,7 @@ impl<'a> Parser<'a> {
             return Ok(*id);
         }
         self.count_name(&name, at)?;
+        // The empty fixed is only a placeholder that carries the name.
         let id = self.add(Kind::Fixed(Fixed { name: name.clone(), size: 0 }), at);
         self.undefined.insert(name.full().to_owned(), (id, at.clone()));
         self.has_forward_references = true;
@@ -225,6 +246,7 @@ impl<'a> Parser<'a> {
 
     fn union(&mut self, tree: &Tree, branches: &[Tree], namespace: &str) -> Parsed<NodeId> {
         let mut ids = Vec::new();
+        // A label is a type's full name, or a word such as `long`. It identifies the branch, so it must be unique.
         let mut labels = HashSet::new();
         for branch in branches {
             if branch.as_array().is_some() {
@@ -240,6 +262,7 @@ impl<'a> Parser<'a> {
         Ok(self.add(Kind::Union(ids), tree))
     }
 
+    /// The validated name of a definition. Without a namespace of its own, it is in `enclosing`.
     fn name(&self, tree: &Tree, enclosing: &str) -> Parsed<Name> {
         let given = self.required(tree, "name")?;
         let namespace = tree.get("namespace").and_then(Tree::as_str).unwrap_or(enclosing);
@@ -263,13 +286,16 @@ impl<'a> Parser<'a> {
     /// Adds a named type. A document may repeat a type of an earlier one, since two references can share a type.
     fn define(&mut self, name: &Name, kind: Kind, tree: &Tree) -> Parsed<NodeId> {
         let mut id = self.add(kind, tree);
+        // This document has already defined the name. The node stays unregistered, and `named` compares the two.
         if self.names.get(name.full()).is_some_and(|earlier| earlier.0 >= self.first_own) {
             return Ok(id);
         }
+        // Earlier uses refer to the reserved node. `swap_remove` moves the new node, which is the last, into its place.
         if let Some((reserved, _)) = self.undefined.remove(name.full()) {
             self.nodes.swap_remove(reserved.0);
             id = reserved;
         }
+
         self.names.insert(name.full().to_owned(), id);
         self.nodes[id.0].doc = doc(tree);
         self.count_name(name, tree)?;
@@ -281,6 +307,8 @@ impl<'a> Parser<'a> {
         Ok(id)
     }
 
+    /// Counts a name against the limit on all names. Each repeats its namespace, so they can be far larger than the
+    /// text.
     fn count_name(&mut self, name: &Name, at: &Tree) -> Parsed<()> {
         self.name_bytes += name.full().len();
         if self.name_bytes <= MAX_TOTAL_NAME_BYTES {
@@ -290,9 +318,12 @@ impl<'a> Parser<'a> {
         Err(self.error(at, format!("{what} exceed the limit of {MAX_TOTAL_NAME_BYTES} bytes")))
     }
 
+    /// Parses a record. `is_error` is set for Avro's type `error`, which is a record under another keyword.
     fn record(&mut self, tree: &Tree, is_error: bool, enclosing: &str) -> Parsed<NodeId> {
         let name = self.name(tree, enclosing)?;
+        // The record is defined before its fields are parsed, so that they can refer to it.
         let id = self.define(&name, Kind::Record(Record { name: name.clone(), fields: Vec::new(), is_error }), tree)?;
+
         let mut fields = Vec::new();
         let mut names = HashSet::new();
         for definition in self.array(self.required(tree, "fields")?, "\"fields\"")? {
@@ -311,6 +342,7 @@ impl<'a> Parser<'a> {
         let name = self.string(given, "\"name\"")?;
         self.check_identifier(given, name)?;
         let order = match tree.get("order").map(|order| order.as_str().unwrap_or("").to_ascii_lowercase()).as_deref() {
+            // Ascending is the default, and is not printed.
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
             Some("ignore") => Some("ignore"),
@@ -360,6 +392,7 @@ impl<'a> Parser<'a> {
 
 /// The default of a float or a double that is given as a string, in Java's syntax.
 pub(super) fn java_float(text: &str) -> Option<f64> {
+    // Java allows a type suffix, as in `1.5f`.
     text.trim().parse().ok().or_else(|| text.trim().strip_suffix(['f', 'F', 'd', 'D'])?.parse().ok())
 }
 
@@ -367,6 +400,7 @@ fn doc(tree: &Tree) -> Option<String> {
     tree.get("doc")?.as_str().map(str::to_owned)
 }
 
+/// The attributes of an object other than the `defined` ones.
 fn other_attributes(tree: &Tree, defined: &[&str]) -> Members {
     let others = tree.as_object().into_iter().flatten().filter(|(key, _)| !defined.contains(&key.as_str()));
     others.map(|(key, value)| (key.clone(), value.clone())).collect()

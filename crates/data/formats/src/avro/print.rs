@@ -9,6 +9,8 @@ use crate::schema::limits::MAX_JSON_NESTING;
 use crate::tree::{Members, Numbers, Tree, Value, java_double, quote};
 
 impl AvroSchema {
+    /// Prints the schema, with the types of its references only by name. `normalize` is the registry's parameter of
+    /// that name: it sorts properties and aliases, and unifies the numbers in defaults.
     pub(crate) fn print(&self, normalize: bool) -> String {
         self.run_printer(normalize, self.first_own).out
     }
@@ -16,7 +18,9 @@ impl AvroSchema {
     /// The normalized text, with each referenced type defined at its first use, as in a generated Java class. `None` if
     /// its definitions nest deeper than [`MAX_JSON_NESTING`].
     pub fn inlined_text(&self) -> Option<String> {
-        let printer = self.run_printer(true, 0);
+        let normalize = true;
+        let first_printed = 0;
+        let printer = self.run_printer(normalize, first_printed);
         (!printer.is_too_deep).then_some(printer.out)
     }
 
@@ -36,6 +40,7 @@ impl AvroSchema {
             is_too_deep: false,
             out: String::new(),
         };
+        // The root has no enclosing namespace.
         printer.node(self.root, "");
         printer
     }
@@ -55,12 +60,14 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
+    /// Starts a member that is not the first of its object.
     fn key(&mut self, key: &str) {
         self.out.push(',');
         quote(key, &mut self.out);
         self.out.push(':');
     }
 
+    /// Prints a member with a string, unless the value is `None`.
     fn text(&mut self, key: &str, value: Option<&str>) {
         if let Some(value) = value {
             self.key(key);
@@ -77,17 +84,20 @@ impl Printer<'_> {
         self.out.push(']');
     }
 
+    /// Prints a use of a type within `namespace`. A named type is defined at its first use.
     fn node(&mut self, id: NodeId, namespace: &str) {
         let node = self.schema.node(id);
         match (&node.kind, node.name()) {
             (Kind::Union(branches), _) => self.list(branches, |printer, branch| printer.node(*branch, namespace)),
             (_, Some(name)) if self.is_defined[id.0] => quote(relative(name, namespace), &mut self.out),
             (Kind::Array(_) | Kind::Map(_), _) | (_, Some(_)) => self.definition(id, namespace),
+            // A primitive needs the object form only if it has properties, such as a logical type.
             (kind, None) if node.properties.is_empty() => quote(kind.type_name(), &mut self.out),
             (_, None) => self.definition(id, namespace),
         }
     }
 
+    /// Prints a type in the object form. Beyond the limit on nesting, it only sets `is_too_deep`.
     fn definition(&mut self, id: NodeId, namespace: &str) {
         if self.depth == MAX_JSON_NESTING {
             self.is_too_deep = true;
@@ -96,6 +106,7 @@ impl Printer<'_> {
 
         self.depth += 1;
         let node = self.schema.node(id);
+        // The type is marked before its fields are printed, so that a recursive use prints only the name.
         self.is_defined[id.0] = true;
 
         self.out.push_str("{\"type\":");
@@ -105,6 +116,7 @@ impl Printer<'_> {
             self.text("name", Some(name.short()));
             // Confluent's normalization drops an empty namespace. It stays here if that could merge two types.
             let is_dropped = self.normalize && name.namespace().is_empty() && self.short_names[name.short()] == 1;
+            // A namespace that equals the enclosing one is inherited, and is left out.
             self.text("namespace", Some(name.namespace()).filter(|own| *own != namespace && !is_dropped));
             self.text("doc", node.doc.as_deref());
         }
@@ -135,13 +147,14 @@ impl Printer<'_> {
         if self.normalize {
             aliases.sort();
         }
-        let own = node.name().map_or("", Name::namespace);
-        self.aliases(&aliases.into_iter().map(|alias| relative(alias, own)).collect::<Vec<_>>());
+        let own_namespace = node.name().map_or("", Name::namespace);
+        self.aliases(&aliases.into_iter().map(|alias| relative(alias, own_namespace)).collect::<Vec<_>>());
 
         self.out.push('}');
         self.depth -= 1;
     }
 
+    /// Prints a field. Unlike those of a type, its aliases come before its properties.
     fn field(&mut self, field: &Field, namespace: &str) {
         self.out.push_str("{\"name\":");
         quote(&field.name, &mut self.out);
@@ -162,8 +175,11 @@ impl Printer<'_> {
         self.out.push('}');
     }
 
+    /// Prints the default of the type `id`. Normalization prints the numbers of floats as Java does, so `1` becomes
+    /// `1.0`.
     fn default(&mut self, id: NodeId, value: &Tree) {
         let kind = match &self.schema.node(id).kind {
+            // Avro defines a union's default as a value of its first branch.
             Kind::Union(branches) if self.normalize && !branches.is_empty() => &self.schema.node(branches[0]).kind,
             kind => kind,
         };
@@ -175,8 +191,10 @@ impl Printer<'_> {
             }
             _ => None,
         };
+
         match number.filter(|number: &f64| number.is_finite()) {
             Some(number) => self.out.push_str(&java_double(number)),
+            // Any other value is printed with its keys unsorted.
             None => value.print(Numbers::Double, false, &mut self.out),
         }
     }
@@ -191,6 +209,7 @@ impl Printer<'_> {
     fn properties(&mut self, properties: &Members) {
         let mut properties: Vec<_> = properties.iter().collect();
         if self.normalize {
+            // `logicalType` comes first, and the other keys follow in alphabetical order.
             properties.shared_sort_by_key(|(key, _)| (*key != "logicalType", *key));
         }
         for (key, value) in properties {
@@ -206,6 +225,7 @@ fn relative<'a>(name: &'a Name, namespace: &str) -> &'a str {
         "null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map", "union", "record",
         "enum", "fixed",
     ];
+    // A short name that is also one of Avro's own words could be read as that type, so it keeps its namespace.
     let is_ambiguous = TYPE_NAMES.iter().any(|word| word.eq_ignore_ascii_case(name.short()));
     if name.namespace() == namespace && !is_ambiguous { name.short() } else { name.full() }
 }

@@ -28,6 +28,7 @@ impl AvroSchema {
     /// A short description for messages, such as `array<string>` or `record shop.Order`.
     pub(crate) fn describe(&self, id: NodeId) -> String {
         let node = self.node(id);
+        // `shorten` truncates long text, so only the first branches of a union are worth listing.
         crate::tree::shorten(match &node.kind {
             Kind::Array(inner) | Kind::Map(inner) => {
                 format!("{}<{}>", node.kind.type_name(), self.node(*inner).label())
@@ -162,6 +163,7 @@ pub struct Record {
     pub name: Name,
     /// Its fields, in the order of their encoding.
     pub fields: Vec<Field>,
+    /// Whether it is declared with the type `error`, which differs only in the schema's text.
     pub(super) is_error: bool,
 }
 
@@ -226,6 +228,7 @@ impl Name {
     /// `namespace` applies unless `name` has a dot.
     pub(super) fn new(name: &str, namespace: &str) -> Self {
         let is_full = name.contains('.') || namespace.is_empty();
+        // A leading dot stands for the empty namespace.
         Self { full: if is_full { name.trim_start_matches('.').to_owned() } else { format!("{namespace}.{name}") } }
     }
 
@@ -269,6 +272,7 @@ pub enum Logical {
 }
 
 impl Logical {
+    /// The logical type that the properties declare. `None` if it is absent, unknown or invalid for `kind`.
     pub(super) fn of(kind: &Kind, properties: &Members) -> Option<Self> {
         let number = |key: &str| u32::try_from(properties.get(key)?.as_i64()?).ok();
         Some(match (properties.get("logicalType")?.as_str()?, kind) {
@@ -296,6 +300,7 @@ impl Logical {
 
 fn json_text(tree: &Tree) -> String {
     let mut text = String::new();
-    tree.print(Numbers::AsWritten, false, &mut text);
+    let sort_keys = false;
+    tree.print(Numbers::AsWritten, sort_keys, &mut text);
     text
 }

@@ -28,6 +28,7 @@ const SCHEMA_NOT_FOUND: u32 = 40403;
 #[derive(Clone, Debug)]
 pub struct Client(Arc<Transport>);
 
+/// A schema with its GUID, which older registries do not return.
 #[derive(Deserialize)]
 pub(crate) struct Identified {
     pub guid: Option<String>,
@@ -78,6 +79,7 @@ impl Client {
 
     pub(crate) async fn schema_with_guid(&self, id: SchemaId, subject: Option<&str>) -> Result<Identified, Error> {
         let request = match id {
+            // No schema has a negative id, so the request is not needed.
             SchemaId::Id(..0) => return Err(Error::UnknownSchema(id)),
             SchemaId::Id(id) => Request::get(&["schemas", "ids", &id.to_string()]).parameter("subject", subject),
             SchemaId::Guid(guid) => Request::get(&["schemas", "guids", &guid.to_string()]),
@@ -118,6 +120,7 @@ impl Client {
     ) -> Result<Compatibility, Error> {
         let request = Request::new(Method::POST, &["compatibility", "subjects", subject, "versions"]);
         let request = request.segment(version.map(|version| version.to_string()).as_deref());
+        // `verbose` makes the registry return the reasons for an incompatibility.
         self.0.send(request.flag("verbose", true).flag("normalize", normalize).body(json!(definition))).await
     }
 
@@ -140,6 +143,7 @@ impl Client {
 
     /// Changes the given keys of a configuration. It accepts what [`Self::config`] returns.
     pub async fn set_config(&self, subject: Option<&str>, mut config: Map<String, Value>) -> Result<(), Error> {
+        // The API returns the level under one key, and takes it under another.
         if let Some(level) = config.remove("compatibilityLevel") {
             config.insert("compatibility".to_owned(), level);
         }
@@ -169,6 +173,7 @@ impl Client {
     }
 }
 
+/// A version as a segment of a path.
 fn number(version: Option<i32>) -> String {
     version.map_or_else(|| "latest".to_owned(), |version| version.to_string())
 }

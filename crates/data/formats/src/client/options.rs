@@ -52,7 +52,9 @@ impl ClientOptions {
         for (key, value) in properties.into_iter() {
             let invalid = |expected: &str| Error::Config(format!("{key} must be {expected}"));
             let unprefixed = key.strip_prefix("schema.registry.");
+            // The flag is whether the key has the prefix. Without it, `ssl.*` keys belong to the Kafka client.
             match (unprefixed.unwrap_or(key), unprefixed.is_some()) {
+                // Empty values are kept here, because an empty `ssl.endpoint.identification.algorithm` has a meaning.
                 (name, true) if name.starts_with("ssl.") => _ = options.ssl.insert(name.to_owned(), value.to_owned()),
                 _ if value.is_empty() => {}
                 ("url", true) => options.urls = Self::new(value).urls,
@@ -69,6 +71,7 @@ impl ClientOptions {
                 _ => {}
             }
         }
+
         if options.urls.is_empty() {
             Err(Error::Config("schema.registry.url is not set".to_owned()))
         } else {

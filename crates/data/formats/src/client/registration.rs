@@ -37,23 +37,31 @@ impl Client {
         is_key: bool,
         strategy: &SubjectStrategy,
     ) -> Result<bool, Error> {
-        let named = match strategy {
+        // The subject, if the strategy fixes it. Otherwise it is `prefix` and one of the schema's record names.
+        let fixed_subject = match strategy {
             SubjectStrategy::Topic => Some(format!("{topic}-{}", if is_key { "key" } else { "value" })),
             SubjectStrategy::Fixed(subject) => Some(subject.clone()),
             SubjectStrategy::Record | SubjectStrategy::TopicRecord => None,
         };
         let prefix = if *strategy == SubjectStrategy::TopicRecord { format!("{topic}-") } else { String::new() };
 
-        match (unknown_as_false(self.find_registration(id, named.clone(), &prefix, None).await), named) {
+        let default_context = None;
+        match (
+            unknown_as_false(self.find_registration(id, fixed_subject.clone(), &prefix, default_context).await),
+            fixed_subject,
+        ) {
             // The id may be of another topic, whose subjects this client may not see.
             (Err(denial @ Error::Registry { status: 403, .. }), Some(subject)) => {
+                // So the versions of the topic's own subject decide. If there are too many of them, the denial stands.
                 self.is_among_versions(&subject, id).await?.ok_or(denial)
             }
+            // A numeric id may belong to another context, which is a separate namespace of subjects and ids.
             (Ok(false), None) if matches!(id, SchemaId::Id(0..)) => self.find_in_contexts(id, &prefix).await,
             (result, _) => result,
         }
     }
 
+    /// Whether a context other than the default one has the id under one of its record names, after `prefix`.
     /// Each context numbers its schemas separately. Without a subject, the registry cannot tell which one is meant.
     async fn find_in_contexts(&self, id: SchemaId, prefix: &str) -> Result<bool, Error> {
         let contexts = match self.contexts().await {
@@ -61,6 +69,7 @@ impl Client {
             Err(Error::Registry { status: 404, .. }) => return Ok(false),
             contexts => contexts?,
         };
+        // The caller has already searched the default context, which is `.`.
         for context in contexts.iter().filter(|context| *context != ".").take(MAX_LOOKUPS) {
             let qualifier = format!(":{context}:");
             if unknown_as_false(self.find_registration(id, None, prefix, Some(&qualifier)).await)? {
@@ -72,7 +81,8 @@ impl Client {
 
     /// Whether a version of the subject has the id. `None` if there are too many versions.
     async fn is_among_versions(&self, subject: &str, id: SchemaId) -> Result<Option<bool>, Error> {
-        let mut numbers = match self.versions(subject, true).await {
+        let include_deleted = true;
+        let mut numbers = match self.versions(subject, include_deleted).await {
             Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => return Ok(Some(false)),
             numbers => numbers?,
         };
@@ -80,10 +90,10 @@ impl Client {
             return Ok(None);
         }
 
-        // A list from a registry's cache can lack the newest version.
+        // A list from a registry's cache can lack the newest version, so the next number is tried too.
         numbers.push(numbers.iter().max().map_or(1, |last| last.saturating_add(1)));
         for number in numbers {
-            match self.version(subject, Some(number), true).await {
+            match self.version(subject, Some(number), include_deleted).await {
                 Ok(version) if has_id(&version, id) => return Ok(Some(true)),
                 Ok(_) | Err(Error::Registry { code: VERSION_NOT_FOUND, .. }) => {}
                 Err(error) => return Err(error),
@@ -92,6 +102,7 @@ impl Client {
         Ok(Some(false))
     }
 
+    /// Whether the id is registered under the wanted subject.
     /// Without a `named` subject, the subjects are the schema's record names after the `prefix`, and the id is of the
     /// `context`, which has the form `:.name:`.
     async fn find_registration(
@@ -112,6 +123,7 @@ impl Client {
         let wanted: Vec<String> = match named {
             Some(subject) => vec![subject],
             None => {
+                // A subject of the schema supplies the context in which its references are resolved.
                 let resolved = self.resolve(definition.clone(), subjects.first().map(String::as_str)).await?;
                 let context = context.unwrap_or_default();
                 let names = record_names(resolved.schema());
@@ -127,6 +139,7 @@ impl Client {
 
         // The list lacks aliases and the subjects that this client may not see. It can also come from a registry's
         // cache, which the response to a failed lookup never does.
+        // So each wanted subject is also queried directly.
         for subject in wanted.iter().take(MAX_LOOKUPS) {
             if self.has_version_with(subject, &definition, id).await? {
                 return Ok(true);
@@ -150,6 +163,7 @@ impl Client {
             return Ok(true);
         }
 
+        // Only a namesake has the id. It counts if the subject has no versions here, not even soft-deleted ones.
         match self.versions(subject, true).await {
             Ok(_) => Ok(false),
             Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => Ok(true),
@@ -164,11 +178,13 @@ impl Client {
             request.parameter("subject", subject).flag("deleted", true)
         };
         let guid = match id {
+            // No schema has a negative id, so the request is not needed.
             SchemaId::Id(..0) => return Err(Error::UnknownSchema(id)),
             SchemaId::Id(number) => return self.0.send(request(number, subject)).await,
             SchemaId::Guid(guid) => guid.to_string(),
         };
 
+        // A GUID has an id in each context that has the schema. The result is the subjects of all those ids.
         let ids: Vec<ContextId> = match self.0.send(Request::get(&["schemas", "guids", &guid, "ids"])).await {
             // An older registry lacks this route, and has never issued a GUID. Any other server lacks the route too, so
             // a second request confirms that this is a registry.
@@ -178,14 +194,17 @@ impl Client {
             }
             ids => ids?,
         };
+
         let mut subjects = Vec::new();
         for ContextId { context, id } in ids {
+            // The default context, `.`, needs no qualifier.
             let context = (context != ".").then(|| format!(":{context}:"));
             subjects.extend(self.0.send::<Vec<String>>(request(id, context.as_deref())).await?);
         }
         Ok(subjects)
     }
 
+    /// Looks up the definition in a subject, soft-deleted versions included, and returns whether it has this id there.
     async fn has_version_with(&self, subject: &str, definition: &Definition, id: SchemaId) -> Result<bool, Error> {
         let request = Request::new(Method::POST, &["subjects", subject]).flag("deleted", true);
         match self.0.send::<Version>(request.body(json!(definition))).await {
@@ -198,6 +217,7 @@ impl Client {
     }
 }
 
+/// Treats an id that the registry does not know as not registered.
 fn unknown_as_false(result: Result<bool, Error>) -> Result<bool, Error> {
     match result {
         Err(Error::UnknownSchema(_) | Error::Registry { code: SCHEMA_NOT_FOUND, .. }) => Ok(false),

@@ -17,7 +17,9 @@ pub struct ResolvedSchema(Arc<Parts>);
 struct Parts {
     definition: Definition,
     schema: Schema,
+    /// The hash of the definition's text and references, computed once for lookups in caches.
     hash: u64,
+    /// The size of the text with all references, which counts against the limit of a cache.
     text_bytes: usize,
 }
 
@@ -28,6 +30,7 @@ impl ResolvedSchema {
     }
 
     fn new(definition: Definition, references: &[ResolvedReference]) -> Result<Self, SchemaError> {
+        // `parse_stored` also accepts the invalid Avro defaults that older registries have stored.
         let schema = Schema::parse_stored(definition.schema_type, &definition.schema, references)?;
         let mut hasher = DefaultHasher::new();
         (&definition.schema, &definition.references).hash(&mut hasher);
@@ -80,15 +83,18 @@ impl Client {
         let mut resolved = Vec::new();
         let mut names = HashSet::new();
         let mut bytes = 0;
+        // The search is depth-first, and `chain` is the path from the root to the current schema.
         let mut chain = vec![Pending { origin: None, references: definition.references.clone().into_iter() }];
 
         while let Some(pending) = chain.last_mut() {
             let Some(mut reference) = pending.references.next() else {
+                // A schema is listed after all its references, which is the order that the parser needs.
                 let origin = chain.pop().and_then(|done| done.origin);
                 resolved.extend(origin.map(|(reference, text)| ResolvedReference { name: reference.name, text }));
                 continue;
             };
 
+            // A reference without a context inherits that of the schema that has it.
             let parent = pending.origin.as_ref().map(|(parent, _)| parent.subject.as_str()).or(subject);
             if context_of(&reference.subject).is_none() {
                 reference.subject.insert_str(0, parent.and_then(context_of).unwrap_or(""));
@@ -97,6 +103,7 @@ impl Client {
             if chain.iter().flat_map(|pending| &pending.origin).any(|(ancestor, _)| *ancestor == reference) {
                 return invalid(format!("the reference {:?} is part of a cycle", reference.name));
             }
+            // A name that several schemas refer to is fetched once.
             if !names.insert(reference.name.clone()) {
                 continue;
             }
@@ -107,8 +114,10 @@ impl Client {
             }
 
             // A soft-deleted schema may refer to a soft-deleted version. The latest version is the latest live one.
+            // The version -1 means the latest.
             let version = Some(reference.version).filter(|version| *version != -1);
-            let found = self.version(&reference.subject, version, version.is_some()).await?.definition;
+            let include_deleted = version.is_some();
+            let found = self.version(&reference.subject, version, include_deleted).await?.definition;
             bytes += found.schema.len();
             chain.push(Pending { origin: Some((reference, found.schema)), references: found.references.into_iter() });
         }
@@ -119,5 +128,6 @@ impl Client {
 /// The prefix `:.context:` of a qualified subject.
 fn context_of(subject: &str) -> Option<&str> {
     let length = subject.strip_prefix(":.")?.find(':')?;
+    // The 3 adds the leading `:.` and the final colon.
     Some(&subject[..length + 3])
 }

@@ -24,6 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before the first retry. It doubles up to `MAX_BACKOFF`.
 const FIRST_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The characters that are percent-encoded in path segments and query values.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 pub(super) struct Request {
@@ -43,11 +44,13 @@ impl Request {
         Self::new(Method::GET, segments)
     }
 
+    /// Appends a path segment, unless it is `None`.
     pub fn segment(mut self, segment: Option<&str>) -> Self {
         self.segments.extend(segment.map(|segment| utf8_percent_encode(segment, ESCAPED).to_string()));
         self
     }
 
+    /// Appends a query parameter, unless its value is `None`.
     pub fn parameter(mut self, name: &str, value: Option<&str>) -> Self {
         self.query.extend(value.map(|value| format!("{name}={}", utf8_percent_encode(value, ESCAPED))));
         self
@@ -92,17 +95,20 @@ impl Transport {
         Ok(Self { http, endpoints, preferred: AtomicUsize::new(0), retries: options.retries })
     }
 
+    /// Executes a request and parses the JSON of its response.
     pub async fn send<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
         serde_json::from_slice(&self.execute(request).await?)
             .map_err(|error| Error::Unavailable(format!("the response is not that of a Schema Registry: {error}")))
     }
 
     /// Returns the body of a successful response.
+    /// After a retriable error it tries the next URL, and it backs off after each round through all of them.
     pub async fn execute(&self, request: Request) -> Result<Vec<u8>, Error> {
         // URL parsers remove these segments, so the request would reach another resource.
         if let Some(segment) = request.segments.iter().find(|segment| matches!(segment.as_str(), "" | "." | "..")) {
             return Err(Error::Config(format!("{segment:?} is not a valid subject")));
         }
+
         let first = self.preferred.load(Ordering::Relaxed);
         let count = self.endpoints.len();
         let mut attempts = 0;
@@ -111,19 +117,23 @@ impl Transport {
             let index = (first + attempts) % count;
             attempts += 1;
             match self.attempt(&self.endpoints[index], &request).await {
+                // `attempts / count` is the number of complete rounds. The first round is not a retry.
                 Err(error) if error.is_retriable() && attempts / count > self.retries as usize => return Err(error),
                 Err(error) if error.is_retriable() => {}
+                // The endpoint has responded, even if with a rejection, so the next request starts there.
                 result => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return result;
                 }
             }
             if attempts.is_multiple_of(count) {
+                // The random number adds jitter to the delay.
                 tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
             }
         }
     }
 
+    /// Sends the request once to one endpoint, and returns the body of a successful response.
     async fn attempt(&self, endpoint: &Endpoint, request: &Request) -> Result<Vec<u8>, Error> {
         let separator = if request.query.is_empty() { "" } else { "?" };
         let url = format!("{}/{}{separator}{}", endpoint.base, request.segments.join("/"), request.query.join("&"));
@@ -134,6 +144,7 @@ impl Transport {
         if let Some(body) = &request.body {
             builder = builder.header(CONTENT_TYPE, MEDIA_TYPE).body(body.clone());
         }
+
         let unavailable = |cause: http_client::Error| Error::Unavailable(format!("{}: {cause}", endpoint.base));
         let mut response = builder.send().await.map_err(|error| unavailable(error.into()))?;
         let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unavailable)?;
@@ -142,16 +153,21 @@ impl Transport {
 }
 
 impl Endpoint {
+    /// Splits a URL into its base and its `Authorization` header. Credentials in the URL replace `credentials`.
     fn new(url: &str, credentials: Option<&Credentials>) -> Result<Self, Error> {
         // The message does not quote the URL, which may hold a password.
         let invalid =
             || Error::Config("a Schema Registry URL must have the form http://host:port or https://host:port".into());
         let mut url =
             Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https")).ok_or_else(invalid)?;
+
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let own = Credentials::Basic { user: decode(url.username()), password: decode(url.password().unwrap_or("")) };
-        let credentials = if url.username().is_empty() { credentials } else { Some(&own) };
+        let url_credentials =
+            Credentials::Basic { user: decode(url.username()), password: decode(url.password().unwrap_or("")) };
+        let credentials = if url.username().is_empty() { credentials } else { Some(&url_credentials) };
         let authorization = credentials.map(authorization).transpose()?;
+
+        // Errors quote the base, so it must not keep the credentials.
         url.set_username("").and(url.set_password(None)).map_err(|()| invalid())?;
         url.set_query(None);
         url.set_fragment(None);
@@ -166,10 +182,13 @@ fn authorization(credentials: &Credentials) -> Result<HeaderValue, Error> {
     };
     let mut value =
         HeaderValue::try_from(text).map_err(|_| Error::Config("the bearer token has a control character".into()))?;
+    // This hides the value from `Debug` output.
     value.set_sensitive(true);
     Ok(value)
 }
 
+/// The error for an unsuccessful response. If the body is not the registry's JSON, the HTTP status supplies the code
+/// and the message.
 fn rejection(status: StatusCode, body: &[u8]) -> Error {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = body["error_code"].as_u64().and_then(|code| code.try_into().ok());
@@ -177,9 +196,12 @@ fn rejection(status: StatusCode, body: &[u8]) -> Error {
     Error::Registry { status: status.as_u16(), code: code.unwrap_or(status.as_u16().into()), message }
 }
 
+/// Builds the TLS configuration from the `ssl.*` keys. It reloads the files that they name when those change.
 fn tls_config(options: &ClientOptions) -> Result<Arc<ClientConfig>, String> {
+    // An empty value counts as unset, except for the key whose empty value disables host name verification.
     let is_set = |key: &str, value: &str| !value.is_empty() || key == "ssl.endpoint.identification.algorithm";
     let keys =
         tls::ReloadingKeys::new(|key| options.ssl.get(key).map(String::as_str).filter(|value| is_set(key, value)));
+    // All protocols and cipher suites are enabled. The system's CAs apply if no trust store is configured.
     keys.client_config(&http_client::OsFiles, tls::Choice::all(), http_client::system_roots)
 }

@@ -6,6 +6,7 @@ use super::{Checked, Report};
 use crate::avro::{AvroSchema, Enum, Kind, Node, NodeId, Record};
 use crate::tree::shorten;
 
+/// Adds to `report` each reason why `reader` cannot read data of `writer`. It fails only if the check exceeds a limit.
 pub(super) fn check(reader: &AvroSchema, writer: &AvroSchema, report: &mut Report) -> Checked {
     let root = reader.node(reader.root()).name().map_or("", |name| name.short());
     Comparison { reader, writer, report }.compare(root.to_owned(), reader.root(), writer.root())
@@ -18,8 +19,10 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
+    /// Compares two types. `segment` extends the path that differences are reported at, and may be empty.
     fn compare(&mut self, segment: String, reader: NodeId, writer: NodeId) -> Checked {
         self.report.enter(segment)?;
+        // The report remembers each pair. A known pair is not compared again, which also ends recursive types.
         if let Some(visit) = self.report.begin_pair(self.reader.node(reader), self.writer.node(writer)) {
             self.compare_kinds(reader, writer)?;
             self.report.end_pair(visit);
@@ -28,13 +31,16 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Reports a broken rule. The report replaces `{reader}` and `{writer}` with "the new schema" and "the old schema".
     fn fail(&mut self, rule: &'static str, reader: NodeId, writer: NodeId, explanation: &str) {
+        // The descriptions are built only if the difference is listed and not just counted.
         let is_listing = self.report.is_listing();
         let reader = is_listing.then(|| self.reader.describe(reader));
         let writer = is_listing.then(|| self.writer.describe(writer));
         self.report.add(rule, writer, reader, explanation);
     }
 
+    /// Applies the resolution rule for the kinds of two types.
     fn compare_kinds(&mut self, reader: NodeId, writer: NodeId) -> Checked {
         let reader_node = self.reader.node(reader);
         let writer_node = self.writer.node(writer);
@@ -44,6 +50,7 @@ impl Comparison<'_> {
             self.fail("NAME_MISMATCH", reader, writer, explanation);
             return Ok(());
         }
+
         match (&reader_node.kind, &writer_node.kind) {
             (Kind::Union(readers), Kind::Union(writers)) => {
                 for branch in writers {
@@ -63,6 +70,7 @@ impl Comparison<'_> {
             (Kind::Fixed(a), Kind::Fixed(b)) if a.size != b.size => {
                 self.fail("FIXED_SIZE_MISMATCH", reader, writer, "the size of a fixed cannot change");
             }
+            // These are Avro's promotions, with the reader's type first.
             (Kind::Long, Kind::Int)
             | (Kind::Float, Kind::Int | Kind::Long)
             | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
@@ -78,8 +86,10 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Whether the short names are equal, or the reader has the writer's name as an alias. True if either has no name.
     fn names_match(&mut self, reader: &Node, writer: &Node) -> Checked<bool> {
         let (Some(reader_name), Some(writer_name)) = (reader.name(), writer.name()) else { return Ok(true) };
+        // `spend` counts work against the check's limit on steps.
         self.report.spend(reader.aliases().len())?;
         Ok(reader_name.short() == writer_name.short() || reader.aliases().contains(writer_name))
     }
@@ -87,6 +97,7 @@ impl Comparison<'_> {
     /// One of `candidates`, the branches of `reader`, must read `branch`, which is `writer` or one of its branches.
     fn find_branch(&mut self, reader: NodeId, candidates: &[NodeId], writer: NodeId, branch: NodeId) -> Checked {
         let branch_node = self.writer.node(branch);
+        // The last candidate of the branch's kind that has failed.
         let mut closest = None;
         for &candidate in candidates {
             let node = self.reader.node(candidate);
@@ -95,6 +106,7 @@ impl Comparison<'_> {
                 continue;
             }
 
+            // A trial only counts its differences, and does not report them. `end_trial` is true if there was none.
             let trial = self.report.begin_trial();
             self.compare(String::new(), candidate, branch)?;
             if self.report.end_trial(trial) {
@@ -110,6 +122,7 @@ impl Comparison<'_> {
         if let Some(closest) = closest {
             self.compare(String::new(), closest, branch)?;
         }
+        // No candidate has explained the failure, so the branch itself is reported.
         if self.report.failures == failures {
             let explanation = format!("{{writer}} allows {} here, which {{reader}} cannot read", branch_node.label());
             let is_union = matches!(self.reader.node(reader).kind, Kind::Union(_));
@@ -118,6 +131,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Each field of the reader must read the writer's field with its name or an alias, or else have a default. The
+    /// writer's other fields are skipped by a reader, so they never matter.
     fn records(&mut self, reader: &Record, writer: &Record) -> Checked {
         self.report.spend(writer.fields.len())?;
         let written: HashMap<_, _> = writer.fields.iter().map(|field| (&field.name, field.node)).collect();
@@ -139,6 +154,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// The reader must know each symbol of the writer, or have a default symbol to use instead.
     fn enums(&mut self, reader: &Enum, writer: &Enum) -> Checked {
         self.report.spend(reader.symbols.len() + writer.symbols.len())?;
         let known: HashSet<_> = reader.symbols.iter().collect();

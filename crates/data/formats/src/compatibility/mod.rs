@@ -56,6 +56,8 @@ impl fmt::Display for Difference {
     }
 }
 
+/// Returns the reasons why the two schemas are incompatible in `direction`, or none. An error means that the check
+/// could not be completed, such as beyond its limits.
 pub(crate) fn check(
     new: &Schema,
     old: &Schema,

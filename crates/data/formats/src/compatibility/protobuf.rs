@@ -7,6 +7,10 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Oneof
 use super::{Checked, Report};
 use crate::protobuf::{ProtobufSchema, has_presence};
 
+/// Adds to `report` each reason why `reader` cannot read data of `writer`. It fails only if the check exceeds a limit.
+///
+/// `report.add` takes the rule, the writer's side, the reader's side and an explanation. `None` is a side that lacks
+/// the element. `enter` and `leave` maintain the path that a difference is reported at.
 pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &mut Report) -> Checked {
     let reader = reader.file();
     let writer = writer.file();
@@ -15,7 +19,9 @@ pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &m
         report.add("PACKAGE_CHANGED", writer, reader, "the package cannot change");
         return Ok(());
     }
+
     // The writer's own messages must stay in the file. Imported ones are compared wherever both sides have them.
+    // The generated entry types of maps are compared with their fields.
     for written in writer.parent_pool().all_messages().filter(|message| !message.is_map_entry()) {
         let is_own = written.parent_file() == *writer;
         let read = reader.parent_pool().get_message_by_name(written.full_name());
@@ -33,6 +39,7 @@ pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &m
     Ok(())
 }
 
+/// Compares two versions of a message: the writer's fields, the reader's required fields, and the reader's oneofs.
 fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut Report) -> Checked {
     let oneofs: HashMap<_, _> = real_oneofs(reader).map(|oneof| (oneof.name().to_owned(), oneof)).collect();
     for written in writer.fields() {
@@ -41,6 +48,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
         let read_oneof = read.as_ref().and_then(oneof_name);
         match (oneof_name(&written), read) {
             (Some(oneof), Some(read)) if read_oneof.as_ref() == Some(&oneof) => fields(&read, &written, report),
+            // The reader still has the oneof, but the field has been removed from it or moved out of it.
             (Some(oneof), _) if oneofs.contains_key(&oneof) => {
                 let explanation = format!("the oneof {oneof} has this field in {{writer}} but not in {{reader}}");
                 report.add("ONEOF_FIELD_REMOVED", Some(describe(&written)), None, &explanation);
@@ -50,6 +58,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
                 let explanation = "the field is required in {writer} and missing in {reader}";
                 report.add("REQUIRED_FIELD_REMOVED", Some(describe(&written)), None, explanation);
             }
+            // A reader skips any other field that it lacks.
             _ => {}
         }
         report.leave();
@@ -57,6 +66,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
 
     for read in reader.fields().filter(|field| field.cardinality() == Cardinality::Required) {
         report.enter(format!(".{}", read.name()))?;
+        // A member of a oneof is not always written, so it cannot supply a required field.
         if writer.get_field(read.number()).is_none_or(|written| oneof_name(&written).is_some()) {
             let explanation = "the field is required in {reader} and missing in {writer}";
             report.add("REQUIRED_FIELD_ADDED", None, Some(describe(&read)), explanation);
@@ -76,8 +86,10 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
 /// A oneof keeps only one of its fields, so it must not join fields that the writer can set together.
 fn moves_into(oneof: &OneofDescriptor, writer: &MessageDescriptor, report: &mut Report) {
     let known = oneof.fields().filter_map(|field| writer.get_field(field.number()));
+    // Of the oneof's fields that the writer has, `existing` are in a oneof there too, and `moved` are not.
     let (existing, moved): (Vec<_>, Vec<_>) = known.partition(|field| oneof_name(field).is_some());
     let rule = match (moved.len(), existing.len()) {
+        // No field has moved in, or only one, which then has no other field to conflict with.
         (0, _) | (1, 0) => return,
         (1, _) => "FIELD_MOVED_TO_EXISTING_ONEOF",
         _ => "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
@@ -87,6 +99,7 @@ fn moves_into(oneof: &OneofDescriptor, writer: &MessageDescriptor, report: &mut 
     report.add(rule, Some(moved), Some(format!("oneof {}", oneof.name())), explanation);
 }
 
+/// Compares the types and the labels of two fields with the same number.
 fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, report: &mut Report) {
     let broken = match (map_types(reader), map_types(writer)) {
         (Some(read), Some(written)) => type_change(&read.0, &written.0).or_else(|| type_change(&read.1, &written.1)),
@@ -101,6 +114,7 @@ fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, report: &mut Repor
     }
 }
 
+/// The broken rule and its explanation, or `None` if the reader's type can read the writer's.
 fn type_change(reader: &Kind, writer: &Kind) -> Option<(&'static str, &'static str)> {
     match (reader, writer) {
         (Kind::Message(reader), Kind::Message(writer)) => (reader.full_name() != writer.full_name())
@@ -113,6 +127,8 @@ fn type_change(reader: &Kind, writer: &Kind) -> Option<(&'static str, &'static s
     }
 }
 
+/// Like `type_change`, for the labels. Repeated numbers may be packed, which a singular field cannot read. A field
+/// without a written label is not checked.
 fn label_change(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<(&'static str, &'static str)> {
     let is_number = !matches!(reader.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
     (is_number && label(reader)? != label(writer)?).then_some((
@@ -147,6 +163,7 @@ fn label(field: &FieldDescriptor) -> Option<&'static str> {
     }
 }
 
+/// The types of the key and the value, which are the fields 1 and 2 of a map's entry. `None` for other fields.
 fn map_types(field: &FieldDescriptor) -> Option<(Kind, Kind)> {
     let kind = field.kind();
     let entry = kind.as_message().filter(|_| field.is_map())?;
@@ -158,6 +175,7 @@ fn real_oneofs(message: &MessageDescriptor) -> impl Iterator<Item = OneofDescrip
     message.oneofs().filter(|oneof| oneof.fields().next().is_some_and(|field| oneof_name(&field).is_some()))
 }
 
+/// The name of the field's oneof, unless the compiler has generated that for `optional`.
 fn oneof_name(field: &FieldDescriptor) -> Option<String> {
     let oneof = field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())?;
     Some(oneof.name().to_owned())

@@ -27,17 +27,21 @@ pub(super) struct Report {
 enum Verdict {
     /// A pair that is met again while it is being compared is assumed to be compatible.
     InProgress {
+        /// Whether that has happened, so that other verdicts may depend on it.
         is_assumed: bool,
     },
     Compatible,
     Incompatible {
+        /// False if the pair was compared in a trial, so its differences are not in the list.
         is_listed: bool,
     },
 }
 
 /// A pair that is being compared.
 pub(super) struct Visit {
+    /// The position of the pair in `Report::pairs`.
     index: usize,
+    /// The position from which `Report::pairs` has the pairs that were first met within this one.
     first_descendant: usize,
     failures_before: usize,
 }
@@ -55,6 +59,7 @@ impl Report {
         }
     }
 
+    /// Starts the comparison of two types. The caller compares them, and passes the result to `end_pair`.
     /// Returns `None` if the verdict on this pair is known and has been counted.
     pub fn begin_pair<T>(&mut self, reader: &T, writer: &T) -> Option<Visit> {
         let key = (std::ptr::from_ref(reader).addr(), std::ptr::from_ref(writer).addr());
@@ -62,6 +67,7 @@ impl Report {
         match self.pairs.get_mut(&key) {
             Some(Verdict::InProgress { is_assumed }) => *is_assumed = true,
             Some(Verdict::Compatible) => {}
+            // A pair that has failed only in a trial is compared again when its differences can be listed.
             Some(Verdict::Incompatible { is_listed }) if *is_listed || !is_listing => self.failures += 1,
             _ => {
                 let (index, _) = self.pairs.insert_full(key, Verdict::InProgress { is_assumed: false });
@@ -71,6 +77,7 @@ impl Report {
         None
     }
 
+    /// Records the verdict on a pair: it is compatible if no difference was found since `begin_pair`.
     pub fn end_pair(&mut self, visit: Visit) {
         if self.failures == visit.failures_before {
             self.pairs[visit.index] = Verdict::Compatible;
@@ -79,12 +86,14 @@ impl Report {
         // Verdicts of "compatible" that rest on a wrong assumption are forgotten.
         if self.pairs[visit.index] == (Verdict::InProgress { is_assumed: true }) {
             let later = self.pairs.split_off(visit.first_descendant);
+            // Filtering is cheap but not free, so 16 pairs count as one step.
             self.steps += later.len() / 16;
             self.pairs.extend(later.into_iter().filter(|(_, verdict)| *verdict != Verdict::Compatible));
         }
         self.pairs[visit.index] = Verdict::Incompatible { is_listed: self.trials == 0 };
     }
 
+    /// Counts work, and fails once the check exceeds its limit on steps.
     pub fn spend(&mut self, steps: usize) -> Checked {
         self.steps += steps;
         if self.steps > MAX_COMPARISON_STEPS {
@@ -95,10 +104,12 @@ impl Report {
         Ok(())
     }
 
+    /// Descends one level, and appends `segment` to the path. Fails beyond the limit on depth or on steps.
     pub fn enter(&mut self, segment: String) -> Checked {
         if self.path.len() == MAX_COMPARISON_DEPTH {
             return Err(SchemaError::new(format!("the schemas nest more than {MAX_COMPARISON_DEPTH} types deep")));
         }
+        // A long name costs more, because the caller has copied it.
         self.spend(1 + segment.len() / 256)?;
         self.path.push(segment);
         Ok(())
@@ -125,12 +136,14 @@ impl Report {
         self.trials == 0 && self.differences.len() < MAX_DIFFERENCES
     }
 
+    /// Records a broken rule. `writer` and `reader` describe each side, and `None` is a side that lacks the element.
     /// In `explanation`, `{reader}` and `{writer}` become "the new schema" and "the old schema", or the reverse.
     pub fn add(&mut self, rule: &'static str, writer: Option<String>, reader: Option<String>, explanation: &str) {
         self.failures += 1;
         if !self.is_listing() {
             return;
         }
+
         let (old, new, reader_name, writer_name) = match self.direction {
             Direction::Backward => (writer, reader, "the new schema", "the old schema"),
             Direction::Forward => (reader, writer, "the old schema", "the new schema"),

@@ -36,14 +36,19 @@ impl JsonSchema {
     /// The error is [`crate::Error::InvalidValue`], or [`crate::Error::InvalidSchema`] if the schema fails
     /// [`Self::check_usable`].
     pub fn validate(&self, json: &[u8]) -> Result<(), crate::Error> {
+        // The limit on compiled patterns applies to new versions only, so a stored schema stays usable.
         let compiled = self.validator.get_or_init(|| self.compile(usize::MAX)).as_ref().map_err(SchemaError::clone)?;
         let invalid = |reason: &dyn std::fmt::Display| crate::Error::InvalidValue(DataError::new(reason));
         let document: Value = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
+
+        // `height` is the longest chain of subschemas that apply to one value.
         let limit = MAX_DATA_DEPTH.min(MAX_VALIDATION_DEPTH / self.model.height);
         if depth(&document) > limit {
             return Err(invalid(&format_args!("the value nests deeper than the limit of {limit}")));
         }
+
         let steps = MAX_VALIDATION_STEPS.saturating_add(json.len().saturating_mul(VALIDATION_STEPS_PER_BYTE));
+        // `Metered` counts each access to the document as a step, and `within` gives `None` if the steps run out.
         match metered::within(steps, || compiled.validator.is_valid(Metered(&document))) {
             Some(true) => Ok(()),
             Some(false) => {
@@ -63,30 +68,41 @@ impl JsonSchema {
     /// `oneOf`, so their number can be exponential.
     fn explain(&self, compiled: &Compiled, document: &Value, steps: usize) -> Option<DataError> {
         // After the last step, the validator still completes the subschemas of each value that it has entered.
+        // `width` is the highest number of subschemas for one value. It does not cover dynamic references.
         let errors_after_last_step = self.model.width * (depth(document) + 1);
         if self.model.has_dynamic_references || errors_after_last_step > steps / STEPS_PER_ERROR {
             return None;
         }
         let error = metered::within(steps, || compiled.validator.validate(Metered(document)))?.err()?;
+        // The message quotes the invalid value, which may be large, so a truncated text replaces it.
         let reason = error.masked_with(shorten(error.instance().to_string())).to_string();
         Some(DataError::new(with_original_pattern(reason, &compiled.patterns)).within(error.instance_path().as_str()))
     }
 
+    /// Builds the validator from a bundle: the schema and its references, rewritten as one schema of draft 2020-12.
+    /// Fails if the estimated size of its compiled patterns exceeds `max_pattern_bytes`.
     fn compile(&self, max_pattern_bytes: usize) -> Result<Compiled, SchemaError> {
         let unusable = |reason: String| SchemaError::new(format!("cannot validate with this schema: {reason}"));
-        let text = self.print(false);
+        let normalize = false;
+        let text = self.print(normalize);
         let references = Vec::from_iter(&self.references);
         let Bundle { schema, patterns, pattern_bytes } =
             super::with_documents(&text, &crate::tree::parse(&text)?, &references, |documents| {
                 if self.model.has_dynamic_references {
                     // A cycle that reads no value spends no step. Parsing accepts it, so that stored schemas load.
-                    Model::build(documents, true)?;
+                    // Building the model with dynamic references followed finds such a cycle. The model itself is not
+                    // needed.
+                    let follows_dynamic = true;
+                    Model::build(documents, follows_dynamic)?;
                 }
                 bundle(documents)
             })?;
+
         if pattern_bytes > max_pattern_bytes {
             return Err(unusable(format!("its compiled patterns could exceed the limit of {max_pattern_bytes} bytes")));
         }
+
+        // The bundle's patterns are already in the engine's syntax, so the validator must not translate them again.
         let engine = PatternOptions::fancy_regex().syntax(PatternSyntax::Engine).size_limit(MAX_COMPILED_BYTES);
         let options = jsonschema::options_for().with_draft(Draft::Draft202012).should_validate_formats(false);
         match options.with_pattern_options(engine).offline().build(&schema) {
@@ -99,6 +115,7 @@ impl JsonSchema {
     }
 }
 
+/// Replaces the translated pattern in the validator's message with the one that the schema has.
 fn with_original_pattern(reason: String, patterns: &HashMap<String, String>) -> String {
     let restored = reason.rsplit_once(" does not match \"").and_then(|(value, pattern)| {
         Some(format!("{value} does not match \"{}\"", patterns.get(pattern.strip_suffix('"')?)?))
@@ -106,6 +123,7 @@ fn with_original_pattern(reason: String, patterns: &HashMap<String, String>) -> 
     restored.unwrap_or(reason)
 }
 
+/// The nesting of arrays and objects. A scalar has the depth 0.
 fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),

@@ -23,6 +23,7 @@ pub(super) enum Draft {
 }
 
 impl Draft {
+    /// The draft that `$schema` names. `None` if it is absent or unknown.
     pub fn of(root: &Tree) -> Option<Self> {
         let uri = root.get("$schema")?.as_str()?;
         let drafts = [
@@ -44,10 +45,12 @@ pub(super) struct Location<'a> {
 }
 
 impl<'a> Location<'a> {
+    /// Identifies the value by its document and its byte offset there.
     pub fn key(self) -> (usize, usize) {
         (self.document, self.tree.at)
     }
 
+    /// Another value in the same document.
     pub fn with(self, tree: &'a Tree) -> Self {
         Self { tree, ..self }
     }
@@ -88,6 +91,8 @@ pub(super) struct Documents<'a> {
 }
 
 impl<'a> Documents<'a> {
+    /// Indexes the ids, anchors and base URIs of a schema and its references. `trees` has the parsed text of each
+    /// reference. A reference without `$schema` has the schema's draft.
     pub fn index(
         text: &'a str,
         root: &'a Tree,
@@ -110,6 +115,7 @@ impl<'a> Documents<'a> {
             dynamic: HashMap::new(),
             anchors: HashMap::new(),
         };
+
         let default = Url::parse(DEFAULT_BASE).map_err(|error| SchemaError::new(error.to_string()))?;
         let root_base = this.id(this.root(0)).and_then(|id| join(&default, id)).unwrap_or_else(|| default.clone());
         for document in 0..this.documents.len() {
@@ -117,6 +123,8 @@ impl<'a> Documents<'a> {
             let name = this.documents[document].name;
             let base = match name {
                 None => default.clone(),
+                // A reference's name is a URI relative to the schema's `$id`. If it is not a valid one, the document
+                // gets a generated base.
                 Some(name) => {
                     this.named.insert(name.trim_end_matches('#').to_owned(), root);
                     let fallback = || join(&default, &format!("reference-{document}"));
@@ -146,10 +154,12 @@ impl<'a> Documents<'a> {
         }
     }
 
+    /// The `$id` of an object, which draft 4 calls `id`.
     fn id(&self, at: Location<'a>) -> Option<&'a str> {
         at.tree.get("$id").or_else(|| at.tree.get("id").filter(|_| self.draft(at) == Draft::Four))?.as_str()
     }
 
+    /// Indexes `at` and all values within it. `base` is the base URI around it. Of equal names, the first counts.
     fn walk(&mut self, at: Location<'a>, base: &Rc<Url>) {
         match &at.tree.value {
             Value::Array(items) => items.iter().for_each(|item| self.walk(at.with(item), base)),
@@ -161,6 +171,7 @@ impl<'a> Documents<'a> {
                 if own.is_some() && at.get("$ref").is_some() && self.draft(at) <= Draft::Seven {
                     self.outer_bases.insert(at.key(), Rc::clone(base));
                 }
+
                 let base = own.as_ref().unwrap_or(base);
                 for anchor in ["$anchor", "$dynamicAnchor"].iter().filter_map(|key| at.tree.get(key)?.as_str()) {
                     self.named.entry(format!("{}#{anchor}", without_fragment(base))).or_insert(at);
@@ -197,21 +208,28 @@ impl<'a> Documents<'a> {
 
     /// The subschema that the `$ref` of the object `from` names.
     pub fn resolve(&self, from: Location<'a>, reference: &str) -> Option<Location<'a>> {
+        // Up to draft 7, an `$id` beside `$ref` does not change the base, so the outer base is tried first.
         let mut bases = [&self.outer_bases, &self.bases].into_iter().filter_map(|bases| bases.get(&from.key()));
         bases.find_map(|base| self.resolve_against(base, from, reference))
     }
 
+    /// Resolves `reference` with one base URI. Its fragment is a JSON Pointer or the name of an anchor.
     fn resolve_against(&self, base: &Url, from: Location<'a>, reference: &str) -> Option<Location<'a>> {
         let (path, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let uri = if path.is_empty() { Some(Url::clone(base)) } else { join(base, path) };
         let uri = uri.as_ref().map_or(path, without_fragment);
-        let own = path.is_empty().then(|| self.root(from.document));
+
+        // The candidates for the resource, in order: the registry's reference with exactly this name, the resource with
+        // the absolute URI, and for a bare fragment the document that contains it.
+        let own_document = path.is_empty().then(|| self.root(from.document));
         let by_name = self.named.get(path).copied().filter(|_| !path.is_empty());
-        let mut resources = [by_name, self.named.get(uri).copied(), own].into_iter().flatten();
+        let mut resources = [by_name, self.named.get(uri).copied(), own_document].into_iter().flatten();
+
         let fragment = percent_encoding::percent_decode_str(fragment).decode_utf8().ok()?;
         if fragment.is_empty() || fragment.starts_with('/') {
             return resources.find_map(|resource| follow_pointer(resource, &fragment));
         }
+        // An anchor is indexed under its resource's `$id`, which can differ from the URI that led to the resource.
         self.named.get(&format!("{uri}#{fragment}")).copied().or_else(|| {
             let id = resources.find_map(|resource| self.id(resource))?;
             self.named.get(&format!("{}#{fragment}", id.trim_end_matches('#'))).copied()
@@ -219,6 +237,7 @@ impl<'a> Documents<'a> {
     }
 }
 
+/// Resolves a URI against a base. `None` if it is invalid or too long.
 fn join(base: &Url, reference: &str) -> Option<Url> {
     base.join(reference).ok().filter(|url| url.as_str().len() <= MAX_NAME_BYTES)
 }
@@ -227,6 +246,7 @@ fn without_fragment(url: &Url) -> &str {
     url.as_str().split_once('#').map_or(url.as_str(), |(resource, _)| resource)
 }
 
+/// The value at a JSON Pointer, in which `~1` stands for `/` and `~0` for `~`.
 fn follow_pointer<'a>(resource: Location<'a>, pointer: &str) -> Option<Location<'a>> {
     pointer.split('/').skip(1).try_fold(resource, |at, token| match at.tree.as_array() {
         Some(items) => Some(at.with(items.get(token.parse::<usize>().ok()?)?)),

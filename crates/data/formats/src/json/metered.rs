@@ -22,6 +22,7 @@ thread_local! {
 /// Runs a validation. `None` if it needs more steps.
 pub(super) fn within<T>(steps: usize, validate: impl FnOnce() -> T) -> Option<T> {
     STEPS_LEFT.set(steps);
+    // Spending nothing only tests whether the steps have run out, in which case the result is unreliable.
     Some(validate()).filter(|_| spend(0))
 }
 
@@ -56,6 +57,7 @@ impl Json for MeteredJson {
 }
 
 impl<'a> Metered<&'a Value> {
+    /// Spends a step and returns the value, or null if no steps are left.
     fn read(&self) -> &'a Value {
         if spend(1) { self.0 } else { &Value::Null }
     }
@@ -99,11 +101,13 @@ impl<'a> Node<'a, MeteredJson> for Metered<&'a Value> {
     }
 
     fn to_value(&self) -> Cow<'a, Value> {
+        // If the steps run out here, `read` returns null, and `within` discards the result.
         spend(STEPS_PER_ERROR);
         Cow::Borrowed(self.read())
     }
 
     fn identity(&self) -> Option<NodeIdentity> {
+        // An identity does not read the value, so it costs no step.
         Node::<SerdeJson>::identity(&self.0)
     }
 

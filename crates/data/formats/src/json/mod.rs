@@ -30,10 +30,12 @@ pub struct JsonSchema {
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         let tree = crate::tree::parse(text)?;
-        let model = with_documents(text, &tree, references, |documents| Model::build(documents, false))?;
+        let follows_dynamic = false;
+        let model = with_documents(text, &tree, references, |documents| Model::build(documents, follows_dynamic))?;
         Ok(Self { tree, model, references: references.iter().copied().cloned().collect(), validator: OnceLock::new() })
     }
 
+    /// The text that the registry stores. Normalizing sorts the keys.
     pub(crate) fn print(&self, normalize: bool) -> String {
         let mut text = String::new();
         self.tree.print(Numbers::BigDecimal, normalize, &mut text);
@@ -45,6 +47,7 @@ impl JsonSchema {
     }
 }
 
+/// Parses the references, and calls `build` with the index that resolves `$ref` across them and the schema.
 fn with_documents<T>(
     text: &str,
     tree: &Tree,

@@ -25,6 +25,7 @@ impl Types {
         self.0 & other.0 == other.0
     }
 
+    /// The types that a combination allows: those of every part for `allOf`, and otherwise those of any part.
     fn combined(combinator: Combinator, parts: impl Iterator<Item = Types>) -> Types {
         Types(match combinator {
             Combinator::All => parts.fold(Types::ALL.0, |all, part| all & part.0),
@@ -32,6 +33,7 @@ impl Types {
         })
     }
 
+    /// The type of a value, from the first byte of its JSON text.
     fn of_literal(json: &str) -> Types {
         match json.as_bytes().first() {
             Some(b'n') => Types::NULL,
@@ -71,8 +73,10 @@ impl JsonSchema {
 
 // The builder has limited the depth and the number of the subschemas that apply to one value.
 impl Model {
+    /// The types that the subschema `id` may accept.
     fn types(&self, id: Id) -> Types {
         match self.shape(id) {
+            // `shape` has followed any `$ref`. `not` and `if` are not analysed, so they rule out no type.
             Shape::Any | Shape::Ref(_) | Shape::Not(_) | Shape::Conditional(_) => Types::ALL,
             Shape::Never => Types::NONE,
             Shape::Null => Types::NULL,
@@ -92,6 +96,7 @@ impl Model {
         }
     }
 
+    /// Collects the object schemas that apply to the value itself, through any combinations.
     fn collect_objects<'a>(&'a self, id: Id, objects: &mut Vec<&'a Object>) {
         match self.shape(id) {
             Shape::Object(object) => objects.push(object),
@@ -100,11 +105,13 @@ impl Model {
         }
     }
 
+    /// The types of the property `name` under the subschema `id`. `None` is any property that is not declared.
     fn property_types(&self, id: Id, name: Option<&str>) -> Types {
         match self.shape(id) {
             Shape::Object(object) => match name.and_then(|name| object.properties.get(name)) {
                 Some(property) => self.types(*property),
                 None => {
+                    // The patterns are not matched against the name, so the types of all of them count.
                     let others = object.patterns.values().chain([&object.additional]);
                     Types::combined(Combinator::Any, others.map(|other| self.types(*other)))
                 }
@@ -113,18 +120,22 @@ impl Model {
                 let parts: Vec<Types> = parts.iter().map(|part| self.property_types(*part, name)).collect();
                 // An alternative that is silent about the property would hide the type that another one gives it.
                 let is_declared = parts.iter().any(|part| ![Types::ALL, Types::NONE].contains(part));
+                // So if any part restricts the property, the parts that allow everything are left out.
                 Types::combined(*combinator, parts.into_iter().filter(|part| !is_declared || *part != Types::ALL))
             }
+            // A shape that accepts objects without describing them allows any property. Other shapes allow none.
             _ if self.types(id).contains(Types::OBJECT) => Types::ALL,
             _ => Types::NONE,
         }
     }
 
+    /// Whether every object that the subschema `id` accepts has the property.
     fn requires(&self, id: Id, name: &str) -> bool {
         match self.shape(id) {
             Shape::Object(object) => object.required.contains(name),
             Shape::Combined(Combinator::All, parts) => parts.iter().any(|part| self.requires(*part, name)),
             Shape::Combined(_, parts) => parts.iter().all(|part| self.requires(*part, name)),
+            // That is trivially true of a shape that accepts no object, such as the null of a nullable object.
             _ => !self.types(id).contains(Types::OBJECT),
         }
     }

@@ -24,8 +24,11 @@ type Read<T> = Result<T, DataError>;
 pub(crate) struct Entry<'a> {
     pub number: u32,
     wire_type: u8,
+    /// The index of the field's oneof, which `Message::read` fills in.
     oneof: Option<i32>,
+    /// The value of a varint or of a fixed-size number.
     bits: u64,
+    /// The bytes of a length-delimited value or of a group.
     content: &'a [u8],
 }
 
@@ -39,6 +42,7 @@ impl<'a> Entry<'a> {
     pub fn read(rest: &mut &'a [u8], depth: usize) -> Read<(Self, &'a [u8])> {
         let start = *rest;
         let key = decode_varint(rest).map_err(DataError::new)?;
+        // A key is the field number above three bits for the wire type. Keys below 8 have the invalid number 0.
         let key = u32::try_from(key)
             .ok()
             .filter(|key| *key >= 8)
@@ -47,6 +51,7 @@ impl<'a> Entry<'a> {
         Ok((entry, &start[..start.len() - rest.len()]))
     }
 
+    /// Consumes the value after a key. `depth` limits the nesting of groups.
     fn read_value(number: u32, wire_type: u8, rest: &mut &'a [u8], depth: usize) -> Read<Self> {
         let mut entry = Entry { number, wire_type, ..Entry::default() };
         let take = |rest: &mut &'a [u8], length: u64| {
@@ -57,6 +62,7 @@ impl<'a> Entry<'a> {
             VARINT => entry.bits = decode_varint(rest).map_err(DataError::new)?,
             FIXED32 | FIXED64 => {
                 let bytes = take(rest, if wire_type == FIXED32 { 4 } else { 8 })?;
+                // The bytes are little-endian.
                 entry.bits = bytes.iter().rfold(0, |bits, byte| bits << 8 | u64::from(*byte));
             }
             DELIMITED => {
@@ -65,6 +71,8 @@ impl<'a> Entry<'a> {
             GROUP => {
                 let start = *rest;
                 let depth = deeper(depth)?;
+                // A group has no length, so its fields are skipped up to its end key. The condition peeks at a copy of
+                // the slice, and the call after the loop consumes that key.
                 while decode_varint(&mut &**rest).map_err(DataError::new)? != key(number, GROUP_END) {
                     Self::read(rest, depth)?;
                 }
@@ -82,11 +90,14 @@ pub(crate) struct Message<'a> {
     /// The known fields, by number.
     pub entries: Vec<Entry<'a>>,
     /// The bytes of the unknown fields: those in the order of the numbers, and those after a higher number.
+    /// They are kept apart so that encoding can put them back: the first among the known fields, and the second at the
+    /// end.
     pub unknown: [Vec<u8>; 2],
     pub depth: usize,
 }
 
 impl<'a> Message<'a> {
+    /// Reads the fields of a message, merged from all occurrences in `value`.
     /// `depth` is that of the enclosing message.
     pub fn read(kind: &MessageDescriptor, value: &[Entry<'a>], depth: usize) -> Read<Self> {
         let mut entries = Vec::new();
@@ -100,6 +111,8 @@ impl<'a> Message<'a> {
             let mut rest = if let DELIMITED | GROUP = part.wire_type { part.content } else { return Err(wrong_type()) };
             while !rest.is_empty() {
                 let (mut entry, bytes) = Entry::read(&mut rest, depth)?;
+                // After the first field that is out of order, `highest` stays at `u32::MAX`, which no field number
+                // reaches.
                 highest = if entry.number < highest { u32::MAX } else { entry.number };
                 let field = kind.get_field(entry.number);
                 if field.is_none() && kind.get_extension(entry.number).is_none() {
@@ -108,6 +121,7 @@ impl<'a> Message<'a> {
                 }
 
                 entry.oneof = field.and_then(|field| field.field_descriptor_proto().oneof_index);
+                // Another member of the oneof replaces the previous one.
                 if let Some(choice) = entry
                     .oneof
                     .and_then(|oneof| chosen.get_mut(oneof as usize))
@@ -119,6 +133,8 @@ impl<'a> Message<'a> {
             }
         }
 
+        // Drop the entries of each oneof that came before its last member. The stable sort keeps the order within a
+        // field.
         let mut count = 0;
         entries.retain(|entry| {
             count += 1;
@@ -164,6 +180,7 @@ impl<'a> Scalar<'a> {
     /// A field that is not set gives zero.
     pub fn read(kind: &Kind, value: &[Entry<'a>]) -> Read<Self> {
         let Entry { bits, content, .. } = last(value, wire_type(kind))?;
+        // A negative int32 or enum is sign-extended to 64 bits. A sint32 is zigzag-encoded, so it never is.
         let fits = u32::try_from(bits).is_ok() || (*kind != Kind::Sint32 && i32::try_from(bits.cast_signed()).is_ok());
         Ok(match kind {
             Kind::Int32 | Kind::Uint32 | Kind::Sint32 | Kind::Enum(_) if !fits => {
@@ -173,6 +190,7 @@ impl<'a> Scalar<'a> {
             Kind::Uint32 | Kind::Fixed32 => Self::Integer((bits as u32).into()),
             Kind::Int64 | Kind::Sfixed64 => Self::Integer(bits.cast_signed().into()),
             Kind::Uint64 | Kind::Fixed64 => Self::Integer(bits.into()),
+            // Zigzag encoding keeps the sign in the lowest bit.
             Kind::Sint32 | Kind::Sint64 => Self::Integer(i128::from(bits >> 1) ^ -i128::from(bits & 1)),
             Kind::Bool => Self::Bool(bits != 0),
             Kind::Float => Self::Float(f32::from_bits(bits as u32)),
@@ -248,6 +266,7 @@ impl Field {
         }
     }
 
+    /// The field of `message` with this number. Fails if there is none.
     pub fn numbered(message: &MessageDescriptor, number: u32) -> Read<Field> {
         let field = message.get_field(number).as_ref().map(Field::of);
         field.ok_or_else(|| DataError::new(format_args!("{} has no field {number}", message.full_name())))
@@ -276,6 +295,7 @@ impl Field {
             encode_varint(key(self.number, wire_type), out);
             let content = out.len();
             write(item, out)?;
+            // A packed list has all its items under one key.
             if self.is_packed {
                 items.try_for_each(|item| write(item, out))?;
             }
@@ -283,9 +303,12 @@ impl Field {
             if wire_type == GROUP {
                 encode_varint(key(self.number, GROUP_END), out);
             } else if wire_type == DELIMITED {
+                // The length is known only now, so it is appended and then rotated in front of the content.
                 encode_varint((end - content) as u64, out);
                 out[content..].rotate_left(end - content);
             }
+            // A field without presence omits its default, which is encoded as only zero bytes. -0.0 is not, so it
+            // stays.
             if !self.has_presence && !self.is_repeated && out[content..].iter().all(|byte| *byte == 0) {
                 out.truncate(start);
             }
@@ -304,6 +327,7 @@ pub(crate) fn write_scalars(message: &MessageDescriptor, values: &[Scalar<'_>], 
 
 /// The items of a list, which may be packed or not.
 pub(crate) fn items<'a, 'e>(kind: &Kind, value: &'e [Entry<'a>]) -> Read<Cow<'e, [Entry<'a>]>> {
+    // Strings, bytes and messages are never packed.
     if wire_type(kind) == DELIMITED {
         return Ok(value.into());
     }
@@ -312,8 +336,10 @@ pub(crate) fn items<'a, 'e>(kind: &Kind, value: &'e [Entry<'a>]) -> Read<Cow<'e,
         if entry.wire_type != DELIMITED {
             items.push(*entry);
         }
+        // Only a packed entry has content, so the loop skips the others.
         let mut rest = entry.content;
         while !rest.is_empty() {
+            // Packed items are numbers, so the depth does not matter.
             items.push(Entry::read_value(entry.number, wire_type(kind), &mut rest, 0)?);
         }
     }
@@ -326,6 +352,7 @@ pub(crate) fn deeper(depth: usize) -> Read<usize> {
     (depth < MAX_DATA_DEPTH).then_some(depth + 1).ok_or_else(too_deep)
 }
 
+/// The last occurrence of a field, or a zero entry if there is none. Fails if any has another wire type.
 fn last<'a>(value: &[Entry<'a>], wire_type: u8) -> Read<Entry<'a>> {
     let is_valid = value.iter().all(|entry| entry.wire_type == wire_type);
     is_valid.then(|| value.last().copied().unwrap_or_default()).ok_or_else(wrong_type)

@@ -111,6 +111,7 @@ const DECIMAL: &str = "message Decimal { bytes value = 1; uint32 precision = 2; 
 /// The text of a built-in file.
 pub(super) fn source(name: &str) -> Option<String> {
     let (path, import, definitions) = FILES.iter().find(|(path, ..)| *path == name)?;
+    // The package is the file's directory. Both paths of Confluent's decimal have the package `confluent.type`.
     let package = path.rsplit_once('/')?.0.replace("/types", "/type").replace('/', ".");
     let import = if import.is_empty() { String::new() } else { format!("import \"google/protobuf/{import}.proto\";") };
     Some(format!("syntax = \"proto3\"; package {package}; {import} {definitions}"))

@@ -19,12 +19,15 @@ const META: &str = "confluent/meta.proto";
 /// The field number of a file's imports in descriptor.proto.
 const DEPENDENCY: i32 = 3;
 
+/// Parses a schema, links it after all its imports, and keeps the text that the registry stores.
 pub(super) fn compile(text: &str, references: &[&ResolvedReference]) -> Result<ProtobufSchema, SchemaError> {
     let root = parse(ROOT, text)?;
+    // The text is printed first, so that it lacks the import that `with_meta_import` may add.
     let stored = print::print(&root, Style::AsWritten);
     let root = with_meta_import(root, text);
     let mut files = Files { references, linker: Linker::default(), depths: HashMap::new(), chain: Vec::new() };
     files.add_imports(&root)?;
+    // The linker returns the descriptor for clients, and keeps the one for the codecs in `finished`.
     let descriptor = files.linker.add(root)?.encode_to_vec();
     let file = files.linker.finished.get_file_by_name(ROOT);
     let file = file.ok_or_else(|| SchemaError::new("the compiled descriptor is invalid"))?;
@@ -40,6 +43,7 @@ pub fn imports(text: &str) -> Result<Vec<String>, SchemaError> {
 }
 
 /// Confluent's converter uses options such as `confluent.field_meta` without importing their file.
+/// This adds the import if the text uses one.
 fn with_meta_import(mut file: FileDescriptorProto, text: &str) -> FileDescriptorProto {
     let is_used = ["file", "message", "field", "enum", "enum_value"]
         .iter()
@@ -60,6 +64,7 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
+    /// Links the imports of `file`, transitively, but not the file itself. Fails on a cycle or a missing import.
     fn add_imports(&mut self, file: &FileDescriptorProto) -> Result<(), SchemaError> {
         let too_deep = || SchemaError::new(format!("imports nest deeper than the limit of {MAX_REFERENCE_DEPTH}"));
         self.chain.push(file.name().to_owned());
@@ -73,6 +78,7 @@ impl Files<'_> {
             if self.chain.len() > MAX_REFERENCE_DEPTH {
                 return Err(too_deep());
             }
+            // A file in `depths` is already linked. `add` links any other, and is false if it does not exist.
             if !self.depths.contains_key(import) && !self.add(import).map_err(|error| error.in_reference(import))? {
                 let position = link::position(file.source_code_info.as_ref(), &[DEPENDENCY, index]);
                 let reason = format!("import '{import}' not found; add a reference with that name");
@@ -82,9 +88,11 @@ impl Files<'_> {
         }
 
         self.depths.extend(self.chain.pop().map(|name| (name, depth)));
+        // `chain` does not cover imports that were linked earlier, so their recorded depths are checked too.
         if depth > MAX_REFERENCE_DEPTH { Err(too_deep()) } else { Ok(()) }
     }
 
+    /// Links one of Google's files, a reference or a built-in file, in this order of preference, with its imports.
     /// Returns whether the file exists.
     fn add(&mut self, name: &str) -> Result<bool, SchemaError> {
         // The JSON mapping relies on the real definitions of Google's types, so a reference cannot replace them.

@@ -10,6 +10,7 @@ pub(super) fn walk(element: &mut DynamicMessage, visit: &mut dyn FnMut(&mut Dyna
     }
 }
 
+/// The messages in the repeated members of an element, such as the fields of a message.
 pub(super) fn children(element: &mut DynamicMessage) -> impl Iterator<Item = &mut DynamicMessage> {
     element.fields_mut().filter_map(|(_, value)| value.as_list_mut()).flatten().filter_map(Value::as_message_mut)
 }
@@ -30,11 +31,13 @@ pub(super) fn get<'a>(element: &'a DynamicMessage, path: &str) -> Option<&'a Val
 pub(super) fn get_mut<'a>(element: &'a mut DynamicMessage, path: &str) -> Option<&'a mut Value> {
     match path.split_once('.') {
         Some((name, rest)) => get_mut(get_mut(element, name)?.as_message_mut()?, rest),
+        // Taking a mutable reference would set an absent member, so its presence is checked first.
         None if element.has_field_by_name(path) => element.get_field_by_name_mut(path),
         None => None,
     }
 }
 
+/// The string at a path. It is empty if the member is not set.
 pub(super) fn text<'a>(element: &'a DynamicMessage, path: &str) -> &'a str {
     get(element, path).and_then(Value::as_str).unwrap_or_default()
 }
@@ -50,6 +53,7 @@ pub(super) fn enum_number(element: &DynamicMessage, path: &str) -> Option<i32> {
 /// The bundled descriptor.proto predates the release of editions. It has 1 for `utf8_validation = NONE`, which is now 3.
 pub(super) const UTF8_NONE: [i32; 2] = [1, 3];
 
+/// Replaces the number `from` with `to` in the feature `utf8_validation`, throughout a file.
 pub(super) fn renumber_utf8_validation(file: &mut DynamicMessage, from: i32, to: i32) {
     walk(file, &mut |element| {
         let value = get_mut(element, "options.features.utf8_validation").and_then(Value::as_enum_number_mut);
@@ -59,6 +63,7 @@ pub(super) fn renumber_utf8_validation(file: &mut DynamicMessage, from: i32, to:
     });
 }
 
+/// Whether the element is this message of descriptor.proto, such as `FieldDescriptorProto`.
 pub(super) fn is_of_type(element: &DynamicMessage, name: &str) -> bool {
     element.descriptor().name() == name
 }

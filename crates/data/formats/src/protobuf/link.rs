@@ -23,6 +23,7 @@ const DUPLICATE: &str = "\0duplicate ";
 
 #[derive(Default)]
 pub(super) struct Linker {
+    /// The files as `prost-reflect` has linked them, with the workarounds still in place.
     linked: DescriptorPool,
     /// The files for the codecs.
     pub(super) finished: DescriptorPool,
@@ -42,6 +43,9 @@ impl Linker {
         let source = file.source_code_info.take();
         let edition = parse::edition_of(&file);
         let imports = file.dependency.len();
+        // `prost-reflect` rejects editions, and proto3 fields with similar names. Such a file is linked as proto2, and
+        // then lowered: rewritten to the proto2 file with the same encoding. The pair is its real syntax and its
+        // default features.
         let lowering = match edition {
             Some(_) => Some(("editions", lower::EDITION)),
             None if file.syntax() == "proto3" && has_similar_names(&file.message_type) => {
@@ -49,6 +53,8 @@ impl Linker {
             }
             None => None,
         };
+
+        // A file without a syntax is proto2.
         file.syntax.take_if(|_| lowering.is_some());
         file.message_type.iter_mut().for_each(make_generated_names_unique);
         self.add_public_imports(&mut file.dependency);
@@ -64,10 +70,12 @@ impl Linker {
         self.finished.decode_file_descriptor_proto(&for_codecs.encode_to_vec()[..]).map_err(invalid)?;
 
         if let Some((_, number)) = edition {
+            // The bundled descriptor.proto has another number for `utf8_validation = NONE` than clients expect.
             let [bundled, released] = element::UTF8_NONE;
             element::renumber_utf8_validation(&mut file, bundled, released);
             file.set_field_by_name("edition", Value::EnumNumber(number));
         }
+        // Remove the imports that `add_public_imports` has appended.
         if let Some(Value::List(all)) = get_mut(&mut file, "dependency") {
             all.truncate(imports);
         }
@@ -75,6 +83,7 @@ impl Linker {
     }
 
     /// `prost-reflect` follows only one step of a chain of public imports.
+    /// So this appends all files that are imported publicly, at any distance, as direct imports.
     fn add_public_imports(&self, imports: &mut Vec<String>) {
         let mut known: HashSet<String> = imports.iter().cloned().collect();
         let mut pending: Vec<_> = known.iter().filter_map(|name| self.linked.get_file_by_name(name)).collect();
@@ -86,6 +95,7 @@ impl Linker {
         }
     }
 
+    /// Resolves a file's names and options, and returns the linked file. `source` has the positions for errors.
     /// As in Confluent's registry, an option needs no definition unless it affects the encoding.
     fn link(
         &mut self,
@@ -95,11 +105,14 @@ impl Linker {
         walk(&mut file, &mut |scope| {
             self.extensions.extend(items(scope, "extension").map(|field| text(field, "name").to_owned()))
         });
+        // First set aside the custom options that no known extension can define.
         set_aside(&mut file, &|option| {
             let mut custom = option.name.iter().filter(|part| part.is_extension);
             custom.any(|part| !self.extensions.contains(part.name_part.rsplit('.').next().unwrap_or_default()))
         });
+
         let mut attempts = 0;
+        // Then set aside each option that the linker rejects, and try again. Any other error is final.
         while let Err(error) = self.linked.decode_file_descriptor_proto(&file.encode_to_vec()[..]) {
             let path = error.path().filter(|_| error.file() == Some(text(&file, "name"))).unwrap_or_default();
             let name =
@@ -108,6 +121,7 @@ impl Linker {
             set_aside(&mut file, &|option| options::name(option) == name);
             attempts += 1;
         }
+
         let linked =
             self.linked.get_file_by_name(text(&file, "name")).ok_or_else(|| invalid("the file has no name"))?;
         DynamicMessage::decode(file.descriptor(), &linked.encode_to_vec()[..]).map_err(invalid)
@@ -121,6 +135,7 @@ fn invalid(error: impl ToString) -> SchemaError {
 /// Where the element with this path starts in the text.
 pub(super) fn position(source: Option<&SourceCodeInfo>, path: &[i32]) -> Option<Position> {
     let span = &source?.location.iter().find(|location| !path.is_empty() && location.path == path)?.span;
+    // A span counts lines and columns from 0.
     Some(Position { line: *span.first()? as usize + 1, column: *span.get(1)? as usize + 1 })
 }
 
@@ -130,6 +145,7 @@ fn affects_encoding(option: &str) -> bool {
 }
 
 /// The name of the option that a path of source locations selects.
+/// `None` if the path does not end at an option. A path has field numbers, and an index after each repeated field.
 fn option_at(element: &mut DynamicMessage, path: &[i32]) -> Option<String> {
     let [number, rest @ ..] = path else {
         return element::is_of_type(element, "UninterpretedOption")
@@ -142,6 +158,7 @@ fn option_at(element: &mut DynamicMessage, path: &[i32]) -> Option<String> {
 }
 
 /// Moves options to the field [`OPAQUE_OPTION`].
+/// The linker does not interpret them there.
 fn set_aside(file: &mut DynamicMessage, is_opaque: &dyn Fn(&UninterpretedOption) -> bool) {
     walk(file, &mut |element| {
         let Some(Value::Message(options)) = get_mut(element, "options") else { return };
@@ -167,6 +184,7 @@ fn has_similar_names(messages: &[DescriptorProto]) -> bool {
 
 /// Renames duplicate JSON names, and the oneof of an `optional` field if the message already has its name.
 fn make_generated_names_unique(message: &mut DescriptorProto) {
+    // The oneofs that are generated for `optional` fields follow the declared ones.
     let declared =
         message.oneof_decl.len().saturating_sub(message.field.iter().filter(|field| field.proto3_optional()).count());
     let (declared, generated) = message.oneof_decl.split_at_mut(declared);
@@ -174,9 +192,11 @@ fn make_generated_names_unique(message: &mut DescriptorProto) {
     let mut names: HashSet<_> = fields.chain(declared.iter().map(|oneof| oneof.name.clone())).collect();
     for oneof in generated {
         while !names.insert(oneof.name.clone()) {
+            // `protoc` resolves the conflict with the same prefix.
             oneof.name = Some(format!("X{}", oneof.name()));
         }
     }
+
     let mut json_names = HashSet::new();
     for field in &mut message.field {
         let name = field.json_name.clone().unwrap_or_else(|| print::camel_case(field.name()));
@@ -187,6 +207,7 @@ fn make_generated_names_unique(message: &mut DescriptorProto) {
     message.nested_type.iter_mut().for_each(make_generated_names_unique);
 }
 
+/// Restores the JSON name that `make_generated_names_unique` has changed, and moves the entry types of maps to the end.
 fn finish(element: &mut DynamicMessage) {
     if let Some(Value::String(name)) = get_mut(element, "json_name") {
         name.truncate(name.find(DUPLICATE).unwrap_or(name.len()));
@@ -202,6 +223,7 @@ fn finish(element: &mut DynamicMessage) {
 }
 
 /// Decoding prints a field's own name, so encoding must not take that for the JSON name of another field.
+/// A field whose JSON name is already taken gets its own name as the JSON name.
 fn drop_ambiguous_json_names(message: &mut DynamicMessage) {
     let mut names: HashSet<_> = items(message, "field").map(|field| text(field, "name").to_owned()).collect();
     for field in items(message, "field") {

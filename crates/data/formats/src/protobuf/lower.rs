@@ -48,13 +48,16 @@ pub(super) fn lower(
     if is_true(element, "options.map_entry") {
         return Ok(());
     }
+    // The element's own features override the inherited ones.
     if let Some(Value::Message(own)) = get(element, "options.features") {
         features = std::array::from_fn(|index| enum_number(own, FEATURES[index]).unwrap_or(features[index]));
     }
     if is_of_type(element, "FieldDescriptorProto") {
         return lower_field(element, features, pool);
     }
+
     let [_, enum_type, ..] = features;
+    // Only an enum has values. proto2 would accept any first value, so the rule for open enums is checked here.
     let first_value = items(element, "value").next().and_then(|value| get(value, "number")?.as_i32());
     if enum_type == OPEN && first_value.is_some_and(|number| number != 0) {
         let name = text(element, "name");
@@ -63,14 +66,17 @@ pub(super) fn lower(
     children(element).try_for_each(|child| lower(child, features, pool))
 }
 
+/// Expresses a field's features in proto2, as the table above shows. Fails on a default with implicit presence.
 fn lower_field(field: &mut DynamicMessage, features: Features, pool: &DescriptorPool) -> Result<(), SchemaError> {
     let [presence, _, repeated_encoding, message_encoding] = features;
     let message = pool.get_message_by_name(text(field, "type_name"));
     if message_encoding == DELIMITED && message.as_ref().is_some_and(|message| !message.is_map_entry()) {
         field.set_field_by_name("type", Value::EnumNumber(Type::Group.into()));
     }
+    // Members of a oneof and extensions always have presence, whatever the feature. So do messages.
     let is_plain = get(field, "oneof_index").or(get(field, "extendee")).is_none();
     if enum_number(field, "label") == Some(Label::Repeated.into()) {
+        // An explicit `packed` option takes precedence over the feature.
         if get(field, "options.packed").is_none()
             && let Some(Value::Message(options)) = field.get_field_by_name_mut("options")
         {

@@ -39,6 +39,7 @@ pub struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    /// Compiles Protobuf text, or the base64 of a serialized `FileDescriptorProto`.
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         // The text of a schema has a space, a brace or a semicolon, so it is never valid base64.
         let parse = || match STANDARD.decode(text.trim()) {
@@ -46,6 +47,7 @@ impl ProtobufSchema {
             Err(_) => compile::compile(text, references),
         };
         // The compiler trusts the definitions in the package google.protobuf, which a schema can replace.
+        // It can then panic, which must only reject the schema.
         std::panic::catch_unwind(parse)
             .unwrap_or_else(|_| Err(SchemaError::new("the Protobuf compiler failed on this schema")))
     }
@@ -83,6 +85,8 @@ impl ProtobufSchema {
         Some(indexes)
     }
 
+    /// The text that the registry stores. Normalized text is printed from the descriptor, with full type names and
+    /// sorted elements.
     pub(crate) fn print(&self, normalize: bool) -> String {
         if !normalize {
             return self.text.clone();
@@ -96,6 +100,7 @@ impl ProtobufSchema {
     }
 }
 
+/// The nested messages without the entry types that the compiler generates for maps.
 fn declared_children(message: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
     message.child_messages().filter(|child| !child.is_map_entry())
 }

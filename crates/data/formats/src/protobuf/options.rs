@@ -38,6 +38,7 @@ pub(super) fn quote(bytes: &[u8]) -> String {
         for c in chunk.valid().chars() {
             match c {
                 '"' | '\\' | '\n' | '\r' | '\t' => out.extend(c.escape_default()),
+                // Other control characters, and below the bytes that are not UTF-8, become octal escapes.
                 ..' ' => _ = write!(out, "\\{:03o}", u32::from(c)),
                 _ => out.push(c),
             }
@@ -71,6 +72,7 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
                     is_escaped = c == '\\' && !is_escaped;
                     is_end
                 });
+                // `end` is relative to the text after the opening quote, so the 2 adds both quotes.
                 end.map_or(text.len(), |end| end + 2)
             }
             first if PUNCTUATION.contains(first) => 1,
@@ -85,18 +87,22 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
 /// Prints the fields up to the closing brace.
 fn message<'a>(tokens: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> String {
     let mut fields = Vec::new();
+    // Text format also allows angle brackets around a message.
     while let Some(token) = tokens.next().filter(|token| !matches!(*token, "}" | ">")) {
         let name = match token {
             "," | ";" => continue,
+            // The name of an extension, or the type URL of an `Any`, is in brackets.
             "[" => format!("[{}]", tokens.by_ref().take_while(|token| *token != "]").collect::<String>()),
             name => name.to_owned(),
         };
+        // The colon is optional before a message.
         tokens.next_if_eq(&":");
         fields.push(format!("{name}: {}", value(tokens, depth + 1)));
     }
     bracketed('{', &fields, '}')
 }
 
+/// Prints one value: a message, a list or a scalar. `depth` bounds the recursion.
 fn value<'a>(tokens: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> String {
     match tokens.next().unwrap_or_default() {
         // The compiler rejects what is nested this deeply.

@@ -26,6 +26,7 @@ pub(super) fn edition_of(file: &FileDescriptorProto) -> Option<(&'static str, i3
     EDITIONS.into_iter().find(|(year, _)| *year == file.syntax())
 }
 
+/// Parses one file without resolving its names. `name` is its path in imports.
 pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, SchemaError> {
     let text = text.trim_start_matches('\u{feff}');
     let mut rewriter =
@@ -37,8 +38,10 @@ pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Schem
             Some(Position { line: numbers.next()?.ok()?, column: numbers.next()?.ok()? })
         });
         let syntax = if rewriter.edition.is_some() { "editions" } else { "proto3" };
+        // The parser sees an edition as proto3, so its message would name the wrong syntax.
         SchemaError { position, ..SchemaError::new(error.to_string().replace("proto3", syntax)) }
     })?;
+
     let mut file = FileDescriptorProto::from(file);
     file.syntax = rewriter.edition.map(str::to_owned).or(file.syntax);
     for import in file.dependency.iter_mut() {
@@ -56,6 +59,8 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
     let mut tokens = Vec::new();
     let mut at = 0;
     let mut depth = 0_usize;
+    // The dots in the current name. White space may split a name into several tokens, so they are summed up to the next
+    // separator.
     let mut dots = 0;
 
     while at < text.len() {
@@ -65,6 +70,7 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
             [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
             // A comment only within an option's value, which the parser decides.
             [b'#', ..] => (rest.find('\n').unwrap_or(rest.len()), true),
+            // A comment that does not end stays a token, so that the parser reports it.
             [b'/', b'*', ..] => rest[2..].find("*/").map_or((rest.len(), true), |end| (end + 4, false)),
             bytes @ [quote @ (b'"' | b'\''), ..] => {
                 let mut end = 1;
@@ -106,10 +112,12 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
     Ok(tokens)
 }
 
+/// Rewrites a file's tokens to a text that `protox` accepts, and restores the parsed result.
 struct Rewriter<'a> {
     text: &'a str,
     tokens: Vec<Range<usize>>,
     edition: Option<&'a str>,
+    /// Whether the current statement is in an enum, whose reserved numbers can exceed those of fields.
     is_in_enum: bool,
     /// What each placeholder stands for.
     originals: Vec<&'a str>,
@@ -121,7 +129,9 @@ impl<'a> Rewriter<'a> {
         self.tokens.get(index).map_or("", |range| &self.text[range.clone()])
     }
 
+    /// The text for the parser. Line breaks stay where they are, so that errors keep their lines.
     fn rewrite(&mut self) -> Result<String, SchemaError> {
+        // The tokens are `edition`, `=` and the year.
         if self.token(0) == "edition" {
             self.edition = plain_string(self.token(2)).filter(|given| EDITIONS.iter().any(|(year, _)| year == given));
             let reason = "unsupported edition; use \"2023\" or \"2024\"";
@@ -129,6 +139,8 @@ impl<'a> Rewriter<'a> {
         }
 
         let mut out = String::new();
+        // `copied` is the end of the handled text, and `statement` is the index of the current statement's first token.
+        // `value_depth` counts the open braces of an option's value, in which there are no statements.
         let mut copied = 0;
         let mut statement = 0;
         let mut value_depth = 0;
@@ -141,6 +153,7 @@ impl<'a> Rewriter<'a> {
 
             let replacement = if value_depth == 0 { self.replacement(statement, index) } else { None };
             out += replacement.or_else(|| join_surrogates(token)).as_deref().unwrap_or(token);
+            // Before the first token, `wrapping_sub` gives an index for which `token` is empty.
             match token {
                 "{" if value_depth > 0 || self.token(index.wrapping_sub(1)) == "=" => value_depth += 1,
                 "}" if value_depth > 0 => value_depth -= 1,
@@ -156,23 +169,33 @@ impl<'a> Rewriter<'a> {
     }
 
     /// The text in place of a token. `statement` is the index of the first token of its statement.
+    /// `None` keeps the token.
     fn replacement(&mut self, statement: usize, index: usize) -> Option<String> {
         let [first, previous, token, next] =
             [statement, index.wrapping_sub(1), index, index + 1].map(|index| self.token(index));
         let is_edition = self.edition.is_some();
         let is_2024 = self.edition == Some("2024");
+        // The statement has the form `export message Name {`.
         let has_visibility = is_edition && matches!(first, "export" | "local") && self.token(statement + 3) == "{";
+        // The token is where a field has its type: first in the statement, or after the label.
         let is_type = index == statement + usize::from(matches!(first, "optional" | "required" | "repeated"));
+        // The token is a whole item in the list of a `reserved`, or the path of an `import`.
         let is_item = matches!(previous, "reserved" | "import" | "public" | "weak" | ",") && matches!(next, "," | ";");
         let is_digits = token.bytes().all(|byte| byte.is_ascii_digit());
         let is_name = token.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+
         Some(match (previous, token, next) {
+            // `edition = "2023"` becomes `syntax = 'proto3'`.
             _ if is_edition && index == 0 => "syntax".to_owned(),
             _ if is_edition && index == 2 => "'proto3'".to_owned(),
+            // proto3 has no defaults, so this is parsed as an ordinary option. `restore_field` converts it back.
             ("[" | ",", "default", "=") if is_edition => DEFAULT.to_owned(),
+            // `import option` becomes a plain import.
             ("import", "option", _) if is_2024 && next != "=" => String::new(),
+            // The keyword `export` or `local` moves into an option within the body.
             _ if has_visibility && index == statement => " ".repeat(token.len()),
             (_, "{", _) if has_visibility => format!("{{option {VISIBILITY} = {first};"),
+            // The parser would take a type with the name `map` for the keyword.
             _ if is_type && token.split('.').next() == Some("map") && !matches!(next, "<" | "=") => self.hide(token),
             // No field can have a larger number, so a range loses nothing.
             _ if first == "reserved"
@@ -182,11 +205,17 @@ impl<'a> Rewriter<'a> {
             {
                 MAX_FIELD_NUMBER.to_string()
             }
+            // An edition writes reserved names without quotes.
             _ if is_item && first == "reserved" && is_edition && is_name => format!("'{token}'"),
+            // The parser restricts reserved names and import paths, so it gets placeholders.
             _ if is_item && matches!(first, "reserved" | "import") => format!("'{}'", self.hide(plain_string(token)?)),
+            // The parser accepts options after a range, but not after a single number.
             ("extensions" | ",", _, "[") if first == "extensions" => format!("{token} to {token}"),
+            // The parser takes only a number after a minus sign. This one overflows to infinity, and NaN loses its
+            // sign.
             ("-", "inf", _) => "1e999".to_owned(),
             ("=", "-", "nan") => " ".to_owned(),
+            // An integer beyond 64 bits is valid as a float. A leading 0 would make it octal.
             ("=" | "-", ..) if is_digits && !token.starts_with('0') && token.parse::<u64>().is_err() => {
                 format!("{token}.0")
             }
@@ -194,11 +223,13 @@ impl<'a> Rewriter<'a> {
         })
     }
 
+    /// Returns a placeholder for `original`, which `restore` replaces after parsing.
     fn hide(&mut self, original: &'a str) -> String {
         self.originals.push(original);
         format!("{PLACEHOLDER}{}", self.originals.len() - 1)
     }
 
+    /// Replaces a placeholder at the start of `name` with its original. Other names stay as they are.
     fn restore(&self, name: &mut String) {
         let head = name.split('.').next().unwrap_or_default();
         let index = head.strip_prefix(PLACEHOLDER).and_then(|digits| digits.parse::<usize>().ok());
@@ -225,6 +256,8 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
+    /// Restores a field's type name. In an edition, it also rejects `optional` and turns the disguised option into the
+    /// field's default.
     fn restore_field(&self, field: &mut FieldDescriptorProto) -> Result<(), SchemaError> {
         if let Some(name) = &mut field.type_name {
             self.restore(name);
@@ -232,6 +265,7 @@ impl<'a> Rewriter<'a> {
         if self.edition.is_none() {
             return Ok(());
         }
+
         let name = field.name().to_owned();
         let field_type = field.r#type();
         let is_repeated = field.label() == Label::Repeated;
@@ -240,11 +274,14 @@ impl<'a> Rewriter<'a> {
                 "editions have no label 'optional'; remove it from '{name}', and use features.field_presence"
             )));
         }
+
         let Some(options) = &mut field.options else { return Ok(()) };
         for default in options.uninterpreted_option.extract_if(.., |option| options::name(option) == DEFAULT) {
             let value = match (field_type, &default.string_value) {
+                // A repeated field has no default, and no field has two.
                 _ if is_repeated || field.default_value.is_some() => None,
                 (Type::String, text) => text.clone().and_then(|text| String::from_utf8(text).ok()),
+                // A descriptor holds the default of bytes with its escapes.
                 (Type::Bytes, bytes) => bytes.as_ref().map(|bytes| bytes.escape_ascii().to_string()),
                 _ => Some(options::option(&default).1),
             };
@@ -261,6 +298,7 @@ fn plain_string(token: &str) -> Option<&str> {
 }
 
 /// Replaces each UTF-16 pair of `\u` escapes with its character.
+/// `None` if the token has no such escape. The parser reads each escape on its own, and a surrogate is not a character.
 fn join_surrogates(mut rest: &str) -> Option<String> {
     let unit = |text: &str, at: usize| u16::from_str_radix(text.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
     let mut out = rest.contains("\\u").then(String::new)?;
@@ -268,6 +306,7 @@ fn join_surrogates(mut rest: &str) -> Option<String> {
         let joined = unit(rest, 0).zip(unit(rest, 6)).and_then(|(a, b)| char::decode_utf16([a, b]).next()?.ok());
         let (text, length) = match joined {
             Some(joined @ '\u{10000}'..) => (joined.to_string(), 12),
+            // An escaped backslash is copied whole, so that a `u` after it does not start an escape.
             _ if rest.starts_with("\\\\") => ("\\\\".to_owned(), 2),
             _ => (first.to_string(), first.len_utf8()),
         };

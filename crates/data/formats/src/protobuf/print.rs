@@ -45,8 +45,10 @@ macro_rules! options_of {
     };
 }
 
+/// Prints a whole file. In uninterpreted form, each option is a name and a literal, as the parser produces it.
 pub(super) fn print(file: &FileDescriptorProto, style: Style) -> String {
     let mut starts: HashMap<_, Vec<_>> = HashMap::new();
+    // A location's path identifies an element by field numbers and indexes. Its span starts with the line and column.
     for location in file.source_code_info.iter().flat_map(|info| &info.location) {
         starts.entry(&location.path[..]).or_default().extend(location.span.get(..2));
     }
@@ -65,6 +67,7 @@ struct Printer<'a> {
 }
 
 /// The messages that are declared beside a field, by name. A map or a group takes its message out.
+/// Each has the path of its source location, and becomes `None` once it has been printed with its field.
 type Siblings<'a> = IndexMap<&'a str, Option<(Vec<i32>, &'a DescriptorProto)>>;
 
 impl Printer<'_> {
@@ -72,11 +75,15 @@ impl Printer<'_> {
         self.style == Style::Normalized
     }
 
+    /// Prints the syntax and the package, and then the imports, options, types, extensions and services.
     fn file(&self, file: &FileDescriptorProto) -> String {
         let mut out = String::new();
+        // The parser leaves `syntax` unset for proto2, so only the source location shows that the text has the
+        // statement.
         let has_syntax = file.syntax.is_some() || self.starts.contains_key(&[path::FILE_SYNTAX][..]);
         if self.is_edition {
             out += &format!("edition = \"{}\";\n", file.syntax());
+        // Normalized text omits proto2, which is the default.
         } else if has_syntax && (self.is_proto3 || !self.is_sorted()) {
             out += &format!(
                 "syntax = {};\n",
@@ -86,14 +93,18 @@ impl Printer<'_> {
         if !file.package().is_empty() {
             out += &format!("package {};\n", file.package());
         }
+
         let public: HashSet<_> = file.public_dependency.iter().collect();
         let mut imports: Vec<_> =
             (0..).zip(&file.dependency).map(|(index, name)| (public.contains(&index), name)).collect();
+        // Public imports come last. The sort is stable, so without normalization each group keeps its order.
         imports.shared_sort_by_key(|(is_public, name)| (*is_public, self.is_sorted().then_some(*name)));
         let imports = imports.iter().map(|(is_public, name)| {
             format!("import {}{};\n", if *is_public { "public " } else { "" }, quote(name.as_bytes()))
         });
+
         let mut siblings = siblings(&file.message_type, &[path::FILE_MESSAGE]);
+        // Extensions are printed before the types, because a group among them takes its message out of `siblings`.
         let extends = self.extends(&file.extension, &mut siblings);
         let types = self.types(siblings, &file.enum_type, &[path::FILE_ENUM]);
         let services = file.service.iter().map(|service| self.service(service)).collect();
@@ -101,6 +112,7 @@ impl Printer<'_> {
         sections.iter().filter(|section| !section.is_empty()).fold(out, |out, section| out + "\n" + section)
     }
 
+    /// Prints the messages that no map or group has taken, and then the enums.
     fn types(&self, messages: Siblings<'_>, enums: &[EnumDescriptorProto], enum_path: &[i32]) -> String {
         let messages = messages.into_values().flatten();
         let messages =
@@ -109,6 +121,8 @@ impl Printer<'_> {
         messages.chain(enums).collect()
     }
 
+    /// Prints a message, or the body of a group. `head` is the text before the brace, and `path` is its source
+    /// location.
     fn message(&self, head: &str, message: &DescriptorProto, path: &[i32]) -> String {
         let mut siblings = siblings(&message.nested_type, &[path, &[path::NESTED_MESSAGE]].concat());
         let mut fields: Vec<_> = message.field.iter().collect();
@@ -117,20 +131,23 @@ impl Printer<'_> {
         }
 
         let mut plain = String::new();
-        let mut members = IndexMap::<_, String>::new();
+        let mut oneof_bodies = IndexMap::<_, String>::new();
         for field in fields {
+            // The oneof that the compiler generates for an `optional` field is not printed.
             let oneof = field.oneof_index.filter(|_| !field.proto3_optional()).map(|index| index as usize);
             match oneof.filter(|index| *index < message.oneof_decl.len()) {
-                Some(index) => *members.entry(index).or_default() += &self.field(field, true, &mut siblings),
+                // The flag is whether the field is in a oneof, where it has no label.
+                Some(index) => *oneof_bodies.entry(index).or_default() += &self.field(field, true, &mut siblings),
                 None => plain += &self.field(field, false, &mut siblings),
             }
         }
 
-        let oneofs = members.into_iter().map(|(index, fields)| {
+        let oneofs = oneof_bodies.into_iter().map(|(index, fields)| {
             let oneof = &message.oneof_decl[index];
             block(&format!("oneof {}", oneof.name()), &[self.option_statements(options_of!(oneof)), fields])
         });
 
+        // A descriptor stores a message's ranges with an exclusive end, but the text has an inclusive one.
         let reserved =
             message.reserved_range.iter().map(|range| (range.start(), range.end().saturating_sub(1))).collect();
         let reserved = self.reserved(reserved, MAX_FIELD_NUMBER, &message.reserved_name, path, path::MESSAGE_RESERVED);
@@ -147,6 +164,8 @@ impl Printer<'_> {
         )
     }
 
+    /// Prints a field. The descriptor has a nested message for each map and group, which is printed as part of the
+    /// field.
     fn field(&self, field: &FieldDescriptorProto, is_in_oneof: bool, siblings: &mut Siblings<'_>) -> String {
         let label = match field.label() {
             Label::Repeated => "repeated ",
@@ -160,6 +179,7 @@ impl Printer<'_> {
         let number = field.number();
         let options = self.field_options(field);
         let is_group = field.r#type == Some(Type::Group.into());
+
         let sibling = siblings.get_mut(field.type_name().rsplit('.').next().unwrap_or_default());
         let inline =
             sibling.and_then(|sibling| sibling.take_if(|(_, message)| is_group || is_entry_of(message, field)));
@@ -178,6 +198,8 @@ impl Printer<'_> {
         }
     }
 
+    /// The options in brackets after a field, including `default` and `json_name`, which a descriptor stores
+    /// separately.
     fn field_options(&self, field: &FieldDescriptorProto) -> String {
         let mut options = self.options(options_of!(field));
         if let Some(default) = &field.default_value {
@@ -189,6 +211,7 @@ impl Printer<'_> {
             };
             options.push(format!("default = {value}"));
         }
+        // A compiled descriptor has a JSON name for every field, so only one that differs from the default is printed.
         let is_explicit = |name: &&String| self.style == Style::AsWritten || **name != camel_case(field.name());
         options.extend(
             field.json_name.iter().filter(is_explicit).map(|name| format!("json_name = {}", quote(name.as_bytes()))),
@@ -196,13 +219,15 @@ impl Printer<'_> {
         option_list(&options)
     }
 
+    /// Prints extensions, with one `extend` block for each run of fields that extend the same message.
     fn extends(&self, fields: &[FieldDescriptorProto], siblings: &mut Siblings<'_>) -> String {
         let mut fields: Vec<_> = fields.iter().collect();
         if self.is_sorted() {
             fields.shared_sort_by_key(|field| (field.extendee(), field.number()));
         }
+        let is_in_oneof = false;
         let blocks = fields.chunk_by(|a, b| a.extendee == b.extendee).map(|fields| {
-            let body = fields.iter().map(|field| self.field(field, false, siblings)).collect();
+            let body = fields.iter().map(|field| self.field(field, is_in_oneof, siblings)).collect();
             block(&format!("extend {}", fields[0].extendee()), &[body])
         });
         blocks.collect()
@@ -216,6 +241,7 @@ impl Printer<'_> {
             let sorted = values.get_mut(usize::from(self.is_edition)..).unwrap_or_default();
             sorted.shared_sort_by_key(|value| (self.is_proto3 && value.number() != 0, value.number(), value.name()));
         }
+        // Unlike those of a message, an enum's ranges have an inclusive end, and can reach `i32::MAX`.
         let reserved = enumeration.reserved_range.iter().map(|range| (range.start(), range.end())).collect();
         let mut body = self.reserved(reserved, i32::MAX, &enumeration.reserved_name, path, path::ENUM_RESERVED);
         body += &self.option_statements(options_of!(enumeration));
@@ -246,6 +272,7 @@ impl Printer<'_> {
         }
     }
 
+    /// The keyword `export` or `local` with a space, or nothing. The parser keeps it in the option `VISIBILITY`.
     fn visibility(&self, options: &[UninterpretedOption]) -> String {
         let option = options.iter().find(|option| self.is_visibility(option));
         option.map(|option| format!("{} ", option.identifier_value())).unwrap_or_default()
@@ -261,6 +288,7 @@ impl Printer<'_> {
         let mut options: Vec<_> =
             options.iter().filter(|option| !self.is_visibility(option)).map(options::option).collect();
         if self.is_sorted() {
+            // Custom options are sorted by their names without the parenthesis.
             options.shared_sort_by(|a, b| a.0.trim_start_matches('(').cmp(b.0.trim_start_matches('(')));
         }
         options.into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
@@ -271,6 +299,7 @@ impl Printer<'_> {
     }
 
     /// Both ends of a range are inclusive.
+    /// `max` is the number that the keyword `max` stands for.
     fn ranges(&self, mut ranges: Vec<(i32, i32)>, max: i32) -> Vec<String> {
         if self.is_sorted() {
             ranges.sort_unstable();
@@ -283,7 +312,10 @@ impl Printer<'_> {
         ranges.into_iter().map(print).collect()
     }
 
+    /// Prints the `reserved` statements of the message or enum at `path`, in the order of the source. `tags` has the
+    /// field numbers of its ranges and of its names in descriptor.proto.
     fn reserved(&self, ranges: Vec<(i32, i32)>, max: i32, names: &[String], path: &[i32], tags: [i32; 2]) -> String {
+        // An edition writes a name without quotes if it is an identifier.
         let is_bare = |name: &str| {
             self.is_edition
                 && name.starts_with(|c: char| !c.is_ascii_digit())
@@ -302,6 +334,7 @@ impl Printer<'_> {
 
     /// Groups items into the statements that the source has, or else into one each. Returns them with their starts.
     fn statements(&self, keyword: &str, items: Vec<String>, path: &[i32], tag: i32) -> Vec<(Option<&[i32]>, String)> {
+        // An item belongs to the last statement that starts at or before it.
         let statement_of = |index: i32| {
             let statements = self.starts.get(&[path, &[tag]].concat()[..])?;
             let item = self.starts.get(&[path, &[tag, index]].concat()[..])?.first()?;

@@ -12,6 +12,7 @@ pub(crate) const TYPE_KEY: &str = "@type";
 /// Hold the base64 of [`Message::unknown`].
 pub(super) const UNKNOWN_KEYS: [&str; 2] = ["@unknown", "@trailing"];
 pub(super) const NULL_VALUE: &str = "google.protobuf.NullValue";
+/// One second in nanoseconds.
 const SECOND: i64 = 1_000_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -26,6 +27,7 @@ pub(super) enum Form {
     Text,
 }
 
+/// The special JSON form of a message, or `None` if it is an ordinary object.
 pub(super) fn form(kind: &MessageDescriptor) -> Option<Form> {
     Some(match kind.full_name().strip_prefix("google.protobuf.")? {
         "Any" => Form::Any,
@@ -41,6 +43,7 @@ pub(super) fn form(kind: &MessageDescriptor) -> Option<Form> {
 /// Whether decoded JSON has a member with fields that the schema lacks.
 pub(crate) fn has_unknown_fields(json: &[u8]) -> bool {
     let Ok(json) = str::from_utf8(json) else { return false };
+    // The first search rules out most texts without building the keys.
     json.contains("\"@") && UNKNOWN_KEYS.iter().any(|key| json.contains(&format!("\"{key}\":")))
 }
 
@@ -50,9 +53,11 @@ pub(super) fn packed_type(any: &MessageDescriptor, url: &str) -> Option<MessageD
 }
 
 /// The string of a message with [`Form::Text`]. It needs no escapes.
+/// `None` if the value is invalid, or would not be read back from the string.
 pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     if kind.name() == "FieldMask" {
+        // The paths in field 1 are joined by commas, and converted from snake case to camel case.
         for path in message.get(1).chunks(1) {
             let Scalar::Bytes(path @ [_, ..]) = Scalar::read(&Kind::Bytes, path).ok()? else { return None };
             if !text.is_empty() {
@@ -69,12 +74,16 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
         }
         return Some(text);
     }
+
+    // A timestamp and a duration both have seconds in field 1 and nanoseconds in field 2.
     let seconds = message.integer(1).ok()?;
     let nanos = message.integer(2).ok().filter(|nanos| (1 - SECOND..SECOND).contains(nanos))?;
     match kind.name() {
         "Timestamp" if nanos >= 0 => {
+            // As a local timestamp it gets no `Z`, so that the fraction can be appended first.
             time::write(Temporal::LocalTimestamp(TimeUnit::Millis), seconds.checked_mul(1000)?, &mut text)?
         }
+        // The two parts must not have opposite signs.
         "Duration" if seconds.signum() * nanos >= 0 => {
             write!(text, "{}{}", if seconds.min(nanos) < 0 { "-" } else { "" }, seconds.unsigned_abs()).ok()?;
         }
@@ -86,12 +95,15 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
 }
 
 /// The inverse of [`text`].
+/// It appends the message's fields. `None` if the text is invalid.
 pub(super) fn encode_text(kind: &MessageDescriptor, text: &str, out: &mut Vec<u8>) -> Option<()> {
     let second = i128::from(SECOND);
+    // The seconds and the nanoseconds. A timestamp's nanoseconds are never negative, and a duration's share its sign.
     let parts = match kind.name() {
         "Timestamp" => time::parse_nanos(Temporal::Timestamp(TimeUnit::Nanos), text)
             .map(|nanos| [nanos.div_euclid(second), nanos.rem_euclid(second)])?,
         "Duration" => scaled(text.strip_suffix('s')?, 9).map(|nanos| [nanos / second, nanos % second])?,
+        // A field mask. Its paths are converted from camel case, which has no underscores, to snake case.
         _ => {
             let write = |path: &str, out: &mut Vec<u8>| {
                 for letter in path.bytes() {

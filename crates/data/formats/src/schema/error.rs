@@ -36,6 +36,7 @@ impl SchemaError {
         Self { position: Some(Position { line, column }), ..Self::new(reason) }
     }
 
+    /// Attributes the error to a reference, unless it already names one that is nested more deeply.
     pub(crate) fn in_reference(mut self, name: &str) -> Self {
         self.reference.get_or_insert_with(|| name.to_owned());
         self

@@ -40,6 +40,7 @@ pub const MAX_DECIMAL_DIGITS: usize = 1000;
 /// The size of the JSON text that one record decodes to.
 pub const MAX_DECODED_BYTES: usize = 256 << 20;
 
+/// Rejects an empty schema, and one whose text or references exceed the limits on size and number.
 pub(crate) fn check_sizes(text: &str, references: &[ResolvedReference]) -> Result<(), SchemaError> {
     let exceeded = |what: &str, actual: usize, limit: usize| {
         if actual <= limit {

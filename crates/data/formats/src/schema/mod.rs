@@ -110,6 +110,7 @@ impl Schema {
     ) -> Result<Self, SchemaError> {
         limits::check_sizes(text, references)?;
         let mut names = std::collections::HashSet::new();
+        // Of several references with one name, only the first is kept.
         let references: Vec<_> = references.iter().filter(|reference| names.insert(&reference.name)).collect();
         Ok(match schema_type {
             SchemaType::Avro => Self::Avro(Arc::new(avro::AvroSchema::parse(text, &references, origin)?)),
@@ -150,6 +151,7 @@ impl Schema {
         match self {
             Self::Avro(schema) => schema.node(schema.root()).name().map(|name| name.full().to_owned()),
             Self::Json(schema) => schema.title().map(str::to_owned),
+            // The message indexes `[0]` select the first message.
             Self::Protobuf(schema) => schema.message(&[0]).map(|message| message.full_name().to_owned()),
         }
     }

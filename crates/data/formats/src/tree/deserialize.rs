@@ -65,6 +65,7 @@ impl<'de> Deserializer<'de> for &Tree {
         visitor: V,
     ) -> Read<V::Value> {
         match &self.value {
+            // As in `serde_json`, a unit variant is its name, and any other is an object with its name as the only key.
             Value::String(name) => visitor.visit_enum(StrDeserializer::new(name)),
             Value::Object(members) if members.len() == 1 => {
                 visitor.visit_enum(MapAccessDeserializer::new(entries(members)))

@@ -8,6 +8,7 @@ use data::{Loss, Losses, json};
 use super::{Tree, is_number, non_finite_name};
 use crate::DataError;
 
+/// The bits of the quiet NaN that Java and Rust use, as an `f32` and as an `f64`.
 const USUAL_SINGLE_NAN: u64 = 0x7fc0 << 16;
 const USUAL_DOUBLE_NAN: u64 = 0x7ff8 << 48;
 
@@ -34,6 +35,8 @@ impl Tree {
     /// The float in a number or a string. `None` if it overflows, or is an integer that would be rounded.
     pub fn as_f32(&self) -> Option<f32> {
         let single = self.float(|bits| bits.try_into().ok().map(f32::from_bits))?;
+        // `origin` is `f64` if the tree was built from a Rust double. Narrowing that is a `Loss`, a change that the
+        // caller can warn of or reject, unless the value stays exactly the same.
         let is_double = self.origin == Some("f64") && single.is_finite();
         Loss::Rounded.note_if(is_double && self.as_f64() != Some(single.into()));
         Some(single)
@@ -44,6 +47,7 @@ impl Tree {
         self.float(|bits| Some(f64::from_bits(bits)))
     }
 
+    /// Parses a number, or a string with a number or a float's name. `of_bits` builds the NaN of `NaN:<hex>`.
     fn float<F: std::str::FromStr + Copy + Into<f64> + std::fmt::LowerExp>(
         &self,
         of_bits: fn(u64) -> Option<F>,
@@ -52,9 +56,11 @@ impl Tree {
         if let Some(bits) = text.strip_prefix("NaN:") {
             return of_bits(u64::from_str_radix(bits, 16).ok()?).filter(|float| (*float).into().is_nan());
         }
+        // A number with a fraction or an exponent may be rounded, which `json::float` notes as a loss.
         if text.contains(['.', 'e', 'E']) {
             return json::float(text);
         }
+        // An integer must be exact, so any loss rejects it.
         let (float, losses) = Losses::of(|| json::float(text));
         float.filter(|_| losses.is_empty())
     }

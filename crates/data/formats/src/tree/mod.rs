@@ -24,6 +24,7 @@ pub(crate) struct Tree {
     pub at: usize,
     pub value: Value,
     /// The type of a value that comes from no text: a struct's name, `variant`, `map`, `str`, `f32`, `f64` or `ms`.
+    /// `variant` is the wrapper of an enum's variant, and `ms` is a time or a timestamp in milliseconds.
     pub origin: Option<&'static str>,
 }
 
@@ -62,6 +63,7 @@ impl Tree {
                 Self::of(&Typed::Map(names.zip(row.values.iter().cloned()).collect()))?
             }
             _ => {
+                // Any other value is converted through its JSON text, without a schema.
                 let mut text = Vec::new();
                 let origin = matches!(value, Typed::Time(_) | Typed::Timestamp(_)).then_some("ms");
                 data::json::write_payload(&mut text, None, value, Default::default())?;
@@ -75,6 +77,7 @@ impl Tree {
         match &self.value {
             Value::Array(items) => items.iter().any(Self::has_non_finite),
             Value::Object(members) => members.values().any(Self::has_non_finite),
+            // Such a float is stored as a string, and only its origin distinguishes it from text.
             _ => self.as_str().is_some() && matches!(self.origin, Some("f32" | "f64")),
         }
     }
@@ -94,6 +97,7 @@ impl Tree {
             Value::Array(_) => "an array".to_owned(),
             Value::Object(_) => "an object".to_owned(),
             Value::Bytes(bytes) => format!("{} bytes", bytes.len()),
+            // Only the start is escaped, but more than `shorten` keeps, so that it still marks the truncation.
             Value::String(text) => shorten(format!("{:?}", &text[..text.floor_char_boundary(2 * MAX_EXCERPT_BYTES)])),
             _ => self.excerpt(),
         }
@@ -126,7 +130,8 @@ impl Tree {
     /// The start of the value's text, for messages.
     pub fn excerpt(&self) -> String {
         let mut text = String::new();
-        self.print(Numbers::AsWritten, false, &mut text);
+        let sort_keys = false;
+        self.print(Numbers::AsWritten, sort_keys, &mut text);
         shorten(text)
     }
 }

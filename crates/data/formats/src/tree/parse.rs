@@ -10,6 +10,7 @@ use crate::schema::limits::{MAX_DATA_DEPTH, MAX_JSON_NESTING};
 /// The length of a number's text. Java's parser has the same limit.
 const MAX_NUMBER_BYTES: usize = 1000;
 
+/// Parses the text of a schema. Of duplicate keys, the last value counts.
 pub(crate) fn parse(text: &str) -> Result<Tree, SchemaError> {
     document(text, Syntax::Strict)
 }
@@ -22,9 +23,11 @@ pub(crate) fn parse_with_comments(text: &str) -> Result<Tree, SchemaError> {
 /// Parses the JSON of a record, which may not have a key twice. A union or a list can add a level to each value.
 pub(crate) fn parse_data(text: &str) -> Result<Tree, DataError> {
     let mut scanner = Scanner::new(text, Syntax::Strict, 2 * MAX_DATA_DEPTH + 1);
-    value(&mut scanner, true).and_then(|tree| scanner.finish().map(|()| tree)).map_err(DataError::new)
+    let is_data = true;
+    value(&mut scanner, is_data).and_then(|tree| scanner.finish().map(|()| tree)).map_err(DataError::new)
 }
 
+/// Whether all of `text` is one JSON number within the limit on length.
 pub(crate) fn is_number(text: &str) -> bool {
     text.len() <= MAX_NUMBER_BYTES
         && Scanner::new(text, Syntax::Strict, 0).number().is_ok_and(|(digits, ..)| digits == text)
@@ -32,16 +35,19 @@ pub(crate) fn is_number(text: &str) -> bool {
 
 fn document(text: &str, syntax: Syntax) -> Result<Tree, SchemaError> {
     let mut scanner = Scanner::new(text, syntax, MAX_JSON_NESTING);
-    let tree = value(&mut scanner, false).and_then(|tree| scanner.finish().map(|()| tree));
+    let is_data = false;
+    let tree = value(&mut scanner, is_data).and_then(|tree| scanner.finish().map(|()| tree));
     tree.map_err(|error| SchemaError::at(text, scanner.position(), error.message))
 }
 
+/// Parses the next value. With `is_data`, it is part of a record and not of a schema, and a duplicate key is an error.
 fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
     let first = scanner.peek();
     let at = scanner.position();
     let value = match first {
         Some(b'[') => {
             let mut items = Vec::new();
+            // `open` and `more` return whether an item follows.
             let mut more = scanner.open(b']')?;
             while more {
                 items.push(value(scanner, is_data)?);

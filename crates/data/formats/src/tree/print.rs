@@ -18,6 +18,7 @@ pub(crate) enum Numbers {
 }
 
 impl Tree {
+    /// Appends the value as JSON. `sort_keys` sorts the members of all objects.
     pub fn print(&self, numbers: Numbers, sort_keys: bool, out: &mut String) {
         match &self.value {
             Value::Null => out.push_str("null"),
@@ -36,6 +37,7 @@ impl Tree {
             Value::Object(members) => {
                 let mut members: Vec<_> = members.iter().collect();
                 if sort_keys {
+                    // Java orders strings by their UTF-16 units.
                     members.sort_by(|a, b| a.0.encode_utf16().cmp(b.0.encode_utf16()));
                 }
                 out.push('{');
@@ -64,11 +66,13 @@ fn number(digits: &str, numbers: Numbers) -> Option<String> {
     match numbers {
         Numbers::AsWritten => None,
         Numbers::Comparable => {
+            // The digits without trailing zeros and their exponent are the same for `1`, `1.0` and `10e-1`.
             let (sign, unscaled, exponent) = decimal_parts(digits)?;
             let significant = unscaled.trim_end_matches('0');
             let exponent = exponent + (unscaled.len() - significant.len()) as i64;
             Some(if significant.is_empty() { "0".to_owned() } else { format!("{sign}{significant}e{exponent}") })
         }
+        // Java parses an integer as an integer type, which has no negative zero.
         _ if is_integer => (digits == "-0").then(|| "0".to_owned()),
         Numbers::Double => digits.parse().ok().filter(|value: &f64| value.is_finite()).map(java_double),
         Numbers::BigDecimal => digits.parse().ok().as_ref().map(data::Decimal::to_java_string),

@@ -16,10 +16,14 @@ struct Builder;
 /// An array or an object that is being built.
 #[derive(Default)]
 struct Compound {
+    /// The name of the enum variant that has this content.
     variant: Option<&'static str>,
+    /// The struct's name, or `map`. The Avro encoder selects the branch of a union by it.
     origin: Option<&'static str>,
     items: Vec<Tree>,
+    /// `None` for an array.
     members: Option<Box<Members>>,
+    /// The key of a map whose value comes next.
     key: String,
 }
 
@@ -37,6 +41,7 @@ impl Compound {
         })
     }
 
+    /// Adds a member to an object, or an item to an array, which ignores the key.
     fn add(&mut self, key: impl Into<String>, value: Tree) -> Built<()> {
         match &mut self.members {
             Some(members) => _ = members.insert(key.into(), value),
@@ -55,10 +60,12 @@ impl Compound {
     }
 }
 
+/// An enum variant with data, as an object whose only key is the variant's name.
 fn wrap(variant: &str, tree: Tree) -> Tree {
     Tree { origin: Some("variant"), ..Tree::new(Value::Object(Box::new(Members::from([(variant.to_owned(), tree)])))) }
 }
 
+/// A float, or the string that names it if JSON has no number for it. `origin` is its Rust type.
 fn float(value: f64, digits: String, origin: &'static str) -> Built {
     let value = non_finite_name(value).map_or(Value::Number(digits), |name| Value::String(name.to_owned()));
     Ok(Tree { origin: Some(origin), ..Tree::new(value) })
@@ -103,6 +110,7 @@ impl ser::Serializer for Builder {
     }
 
     fn serialize_str(self, value: &str) -> Built {
+        // The origin keeps a string such as `NaN` from being taken for a float.
         Ok(Tree { origin: Some("str"), ..Tree::new(Value::String(value.to_owned())) })
     }
 

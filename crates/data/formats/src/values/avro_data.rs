@@ -12,6 +12,7 @@ use crate::avro::binary::{Reader, write_bytes, write_long};
 use crate::avro::{self, AvroSchema, Kind, NodeId, Record};
 
 /// The record `Anything` has the optional fields boolean, bytes, double, float, int, long, string, array and map.
+/// It holds data without a schema.
 const ANYTHING_FIELDS: usize = 9;
 
 type Read<T> = std::result::Result<T, DataError>;
@@ -35,18 +36,24 @@ impl<'a> AvroWriter<'a> {
         }
         let mut datum = Vec::new();
         self.write(self.avro.root(), schema, value, &mut datum)?;
+        // Reading the value back strips its length.
         out.extend_from_slice(Reader::new(&datum).bytes().map_err(Error::data)?);
         Ok(())
     }
 
+    /// Appends `value` as the Avro type `id`. `schema` is the value's Connect schema, if it has one. A change to the
+    /// value is noted as a `Loss`, which the caller can collect to warn or to reject the record.
     fn write(&self, id: NodeId, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let node = self.avro.node(id);
+        // A null becomes the schema's default, unless the options prevent that.
         let value = schema.map_or(value, |schema| or_default(schema, value, self.options));
+        // The Connect schemas of a map's keys, and of its values or an array's items.
         let (keys, values) = match schema.map(|schema| &schema.kind) {
             Some(Type::Array(items)) => (None, Some(items)),
             Some(Type::Map(keys, values)) => (Some(keys), Some(values)),
             _ => (None, None),
         };
+
         match (&node.kind, value) {
             (Kind::Union(branches), _) => return self.union(branches, schema, value, out),
             (Kind::Null, Value::Null) => {}
@@ -58,6 +65,8 @@ impl<'a> AvroWriter<'a> {
             (Kind::Bytes, Value::Bytes(bytes)) => write_bytes(out, bytes),
             (Kind::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
             (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal)) => match schema.and_then(Schema::logical) {
+                // The Avro type is not a decimal, so the bytes carry no scale. A reader can restore it only from
+                // Connect's metadata in a schema that was derived from this one.
                 Some(Logical::Decimal(scale)) if node.logical.is_none() => {
                     Loss::DecimalScale.note_if(scale != 0 && !(self.options.is_derived && self.options.has_metadata));
                     node.encode_decimal(&decimal.with_scale(scale)?, out)?
@@ -75,6 +84,7 @@ impl<'a> AvroWriter<'a> {
                 write_bytes(out, entry.0.as_str().ok_or_else(|| mismatch("string", &entry.0))?.as_bytes());
                 self.write(*item, values, &entry.1, out)
             })?,
+            // A map whose keys are not plain strings is an array of records with a key and a value.
             (Kind::Array(item), Value::Map(entries)) => {
                 let (key, item) = entry_types(self.avro, *item).ok_or_else(|| mismatch("array", value))?;
                 write_block(entries, out, |entry, out| {
@@ -89,6 +99,7 @@ impl<'a> AvroWriter<'a> {
                         .map_err(|error| error.context(format_args!("the field {}", field.name)))?;
                 }
             }
+            // Only integers, dates and times are left. A float or a double takes one only if it holds it exactly.
             (kind, _) => match (kind, integer(value).map(|number| in_unit(node, schema, value, number)).transpose()?) {
                 (Kind::Int, Some(number)) if i32::try_from(number).is_ok() => write_long(out, number),
                 (Kind::Long, Some(number)) => write_long(out, number),
@@ -104,15 +115,18 @@ impl<'a> AvroWriter<'a> {
         Ok(())
     }
 
+    /// Appends a struct as a record. A field that the struct lacks gets its Avro default.
     fn record(&self, record: &Record, schema: Option<&Schema>, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
         let fields = row.schema.fields();
         let mut written_values = 0;
+        // A record that was derived from this struct's schema has its fields in the same order. Otherwise names decide.
         let is_positional = self.options.is_derived
             && schema.is_some_and(|schema| row.schema.is(schema) || row.schema.kind == schema.kind);
         for (position, target) in record.fields.iter().enumerate() {
             let is_named = |name: &str| target.name == name || target.aliases.iter().any(|alias| alias == name);
             let index = match fields.get(position) {
                 Some(field) if is_positional || is_named(&field.name) => Some(position),
+                // `scrub` replaces the characters that an Avro name may not have.
                 _ => fields.iter().position(|field| {
                     is_named(&field.name) || (self.options.scrubs_names && is_named(&scrub(&field.name)))
                 }),
@@ -126,6 +140,7 @@ impl<'a> AvroWriter<'a> {
             };
             written.map_err(|error| error.context(format_args!("the field {}", target.name)))?;
         }
+        // Values that were not written belong to fields that the record lacks.
         Loss::DroppedField
             .note_if(!is_positional && written_values < row.values.iter().filter(|value| !value.is_null()).count());
         Ok(())
@@ -134,7 +149,8 @@ impl<'a> AvroWriter<'a> {
     /// The struct of a union selects its branch by position or by name. Another value prefers the branch of its type.
     fn union(&self, branches: &[NodeId], schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let nodes = || branches.iter().map(|id| self.avro.node(*id));
-        let others = || (0..branches.len()).filter(|index| !is_null(self.avro, branches[*index]));
+        let non_null = || (0..branches.len()).filter(|index| !is_null(self.avro, branches[*index]));
+        // Finds a branch by its label (its full name, or a word such as `long`), or else by its short name in any case.
         let called = |name: &str| {
             let short = name.rsplit('.').next().unwrap_or(name);
             nodes().position(|node| node.label() == name).or_else(|| nodes().position(|node| node.is_called(short)))
@@ -149,6 +165,8 @@ impl<'a> AvroWriter<'a> {
 
         let mut schema = schema;
         let mut value = value;
+        // Connect represents a union as a struct named `UNION` with at most one field set. Continue with that field's
+        // value, or with null, unless the Avro schema has a record for the struct itself.
         if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|schema| schema.name.as_deref()))
             && !nodes().any(|node| node.label().starts_with(UNION))
         {
@@ -159,8 +177,9 @@ impl<'a> AvroWriter<'a> {
             {
                 schema = Some(&field.schema);
                 value = member;
-                match if self.options.is_derived { others().nth(position) } else { called(&field.name) } {
+                match if self.options.is_derived { non_null().nth(position) } else { called(&field.name) } {
                     Some(index) => return write(index, schema, value),
+                    // No branch has the field's name, so the search below picks one by type.
                     None => Loss::OtherBranch.note(),
                 }
             }
@@ -171,11 +190,14 @@ impl<'a> AvroWriter<'a> {
             return write(index.ok_or_else(|| mismatch("union", value))?, None, value);
         }
 
-        let preferred =
-            others().nth(1).and_then(|_| schema?.name.as_deref().and_then(called).or_else(|| called(own_type(value))));
+        // Among several branches, prefer the one with the name of the Connect schema, or else with the value's type.
+        let preferred = non_null()
+            .nth(1)
+            .and_then(|_| schema?.name.as_deref().and_then(called).or_else(|| called(own_type(value))));
         let mut failure = None;
-        for index in preferred.into_iter().chain(others().filter(|index| Some(*index) != preferred)) {
+        for index in preferred.into_iter().chain(non_null().filter(|index| Some(*index) != preferred)) {
             match write(index, schema, value) {
+                // A struct that fails in its preferred branch is an error. Other values try the remaining branches.
                 Err(error) if preferred.is_none() || !matches!(value, Value::Struct(_)) => {
                     failure = failure.or(Some(error))
                 }
@@ -200,9 +222,11 @@ fn own_type(value: &Value) -> &'static str {
 /// Converts the number of a date or a time to the unit of `node`, which may be that of a registered schema.
 fn in_unit(node: &avro::Node, schema: Option<&Schema>, value: &Value, number: i64) -> Result<i64> {
     let Some(target) = node.temporal() else { return Ok(number) };
+    // Connect has no types for microseconds and nanoseconds, so a parameter or Debezium's type name gives the unit.
     let name = schema.and_then(|schema| {
         schema.parameter(LOGICAL_TYPE).or_else(|| schema.name.as_deref()?.strip_prefix("io.debezium.time."))
     });
+    // Only the unit of `source` matters, so a timestamp also stands for a time. A plain number keeps its value.
     let source = match (value, name.unwrap_or_default()) {
         (Value::Date(_), _) | (_, "Date") => Temporal::Date,
         (Value::Time(_), _) | (_, "Time") => Temporal::Time(TimeUnit::Millis),
@@ -219,11 +243,13 @@ fn omits_length(avro: &AvroSchema, options: Options) -> bool {
     !options.prefixes_bytes && matches!(avro.node(avro.root()).kind, Kind::Bytes)
 }
 
+/// The types of the key and the value, if `entry` is a record with two fields.
 fn entry_types(avro: &AvroSchema, entry: NodeId) -> Option<(NodeId, NodeId)> {
     let Kind::Record(record) = &avro.node(entry).kind else { return None };
     if let [key, value] = &record.fields[..] { Some((key.node, value.node)) } else { None }
 }
 
+/// Appends the items of an array or a map as one block, and then the count 0 that ends the value.
 fn write_block<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Vec<u8>) -> Result<()>) -> Result<()> {
     if !items.is_empty() {
         write_long(out, items.len() as i64);
@@ -256,11 +282,13 @@ impl<'a> Input<'a> {
         Input { payload, reader: Reader::new(payload) }
     }
 
+    /// Runs `read`, and fails unless it has consumed the whole payload.
     fn whole(mut self, read: impl FnOnce(&mut Self) -> Read<Value>) -> Result<Value> {
         let value = read(&mut self).and_then(|value| self.reader.finish().map(|()| value));
         value.map_err(|error| Error::data(crate::Error::CorruptPayload(error)))
     }
 
+    /// Reads a value of the Avro type `id`. `schema` is the Connect schema that this type maps to.
     fn value(&mut self, avro: &AvroSchema, id: NodeId, schema: &Schema) -> Read<Value> {
         let narrow = |_| DataError::new(format_args!("the number does not fit the type {}", schema.kind.name()));
         Ok(match (&avro.node(id).kind, &schema.kind) {
@@ -274,6 +302,7 @@ impl<'a> Input<'a> {
                 Some(Logical::Time) => Value::Time(self.reader.int()?),
                 _ => Value::Int32(self.reader.int()?),
             },
+            // The only logical type of Connect in a long is the timestamp.
             (Kind::Long, _) if schema.logical().is_some() => Value::Timestamp(self.reader.long()?),
             (Kind::Long, _) => Value::Int64(self.reader.long()?),
             (Kind::Float, _) => self.reader.float()?.into(),
@@ -295,6 +324,7 @@ impl<'a> Input<'a> {
                 Value::Map(self.blocks(|reader| Ok((reader.string()?, reader.value(avro, *value, schema)?)))?)
             }
             (Kind::Record(record), Type::Struct(fields)) => {
+                // `enter` counts the nesting and the fields against the reader's limits.
                 self.reader.enter(fields.len())?;
                 let mut values = Vec::with_capacity(fields.len());
                 for (source, field) in record.fields.iter().zip(fields) {
@@ -309,6 +339,8 @@ impl<'a> Input<'a> {
         })
     }
 
+    /// Reads a union. With one branch besides null, it is that branch's value. With more, it is a struct that has a
+    /// field for each of them, of which one is set.
     fn union(&mut self, avro: &AvroSchema, branches: &[NodeId], schema: &Schema) -> Read<Value> {
         let branch = self.reader.branch(branches)?;
         if is_null(avro, branch) || has_one_type(avro, branches) {
@@ -329,7 +361,9 @@ impl<'a> Input<'a> {
         text.map(Value::String).map_err(|_| DataError::new("a string is not UTF-8"))
     }
 
+    /// Reads the items of an array or a map. They come in blocks, and the count 0 ends the value.
     fn blocks<T>(&mut self, mut item: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+        // This counts a level of nesting without fields.
         self.reader.enter(0)?;
         let mut items = Vec::new();
         while let count @ 1.. = self.reader.block()? {
@@ -341,9 +375,11 @@ impl<'a> Input<'a> {
         Ok(items)
     }
 
+    /// Reads an `Anything`, whose fields are in the order that `ANYTHING_FIELDS` lists. At most one is set.
     fn anything(&mut self) -> Read<Value> {
         let mut value = Value::Null;
         for field in 0..ANYTHING_FIELDS {
+            // Each field is a union, and its branch 0 is null.
             if self.reader.long()? == 0 {
                 continue;
             }
@@ -363,6 +399,7 @@ impl<'a> Input<'a> {
     }
 }
 
+/// The value of a bytes or a fixed: a decimal if the schema says so, and otherwise the bytes.
 fn binary(bytes: Bytes, schema: &Schema) -> Read<Value> {
     match schema.logical() {
         Some(Logical::Decimal(scale)) => Decimal::from_bytes(bytes, scale).map(Value::Decimal).map_err(DataError::new),
@@ -372,6 +409,7 @@ fn binary(bytes: Bytes, schema: &Schema) -> Read<Value> {
 
 /// Writes a value without a schema. A struct becomes a map, a decimal a string, and a date or a time its number.
 pub(super) fn write_anything(value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    // The position of the field of `Anything` that holds the value.
     let field = match value {
         Value::Null => {
             out.extend([0; ANYTHING_FIELDS]);
@@ -393,6 +431,8 @@ pub(super) fn write_anything(value: &Value, out: &mut Vec<u8>) -> Result<()> {
         Value::Array(_) => 7,
         Value::Map(_) => 8,
     };
+
+    // Each field is a union. The fields before and after this one take branch 0, which is null, and this one takes 1.
     out.resize(out.len() + field, 0);
     write_long(out, 1);
     match value {

@@ -4,7 +4,9 @@ use data::{Error, Field, Logical, Result, Schema, Type, Value, json};
 
 use super::{Options, PRECISION, scrub};
 
+/// The name of a record whose struct has none.
 pub(super) const DEFAULT_NAME: &str = "io.confluent.connect.avro.ConnectDefault";
+/// The name of the record for a map's entries, if the map has no name.
 pub(super) const MAP_ENTRY: &str = "io.confluent.connect.avro.MapEntry";
 /// The record for data without a schema.
 pub(super) const ANYTHING: &str = "io.confluent.connect.avro.Anything";
@@ -29,11 +31,13 @@ pub(super) const DEFAULT_PRECISION: u32 = 64;
 /// The members of a JSON object, each with its JSON text.
 type Members<'a> = Vec<(&'a str, String)>;
 
+/// The Avro schema for values of `schema`, or the record `Anything` for values without one.
 pub(super) fn text(schema: Option<&Schema>, options: Options) -> Result<String> {
     let Some(schema) = schema else { return Ok(anything()) };
     Mapper { options, defined: Vec::new(), unnamed: 0, twins: 0 }.of(schema)
 }
 
+/// The text of the record `Anything`, which has one optional field for each type of value.
 fn anything() -> String {
     let field = |name: &str, kind: &str| format!(r#"{{"name":"{name}","type":["null",{kind}],"default":null}}"#);
     let mut fields: Vec<String> =
@@ -50,12 +54,14 @@ struct Mapper {
     options: Options,
     /// The named types that the text has defined, each with its full name.
     defined: Vec<(String, Schema)>,
+    /// The number of types without a name so far, which numbers their default names.
     unnamed: usize,
     /// The earlier branches of a union that equal the next type, such as fixed decimals. Each needs its own name.
     twins: usize,
 }
 
 impl Mapper {
+    /// The JSON text of the type for `schema`. An optional schema becomes a union with null.
     fn of(&mut self, schema: &Schema) -> Result<String> {
         if schema.name.as_deref() == Some(UNION) {
             let mut branches = Vec::from_iter(schema.optional.then(|| quoted("null")));
@@ -77,6 +83,7 @@ impl Mapper {
     /// The type without the branch for null.
     fn required(&mut self, schema: &Schema) -> Result<String> {
         let of_type = |name| vec![("type", quoted(name))];
+        // Only with `enhanced.avro.schema.support` does a string with an enum's parameters become an enum.
         let is_enum = self.options.is_enhanced && schema.parameter(ENUM).is_some();
         let named_kind = match schema.kind {
             Type::Struct(_) => Some("record"),
@@ -85,6 +92,7 @@ impl Mapper {
             _ => None,
         };
         let mut members = match (&schema.kind, named_kind) {
+            // The first use of a named type defines it, and later uses are only its name.
             (_, Some(kind)) => match self.define(schema, self.full_name(schema)) {
                 (name, true) => [of_type(kind), name_members(&name), self.contents(schema, &name)?].concat(),
                 (name, false) => return Ok(quoted(&name)),
@@ -136,12 +144,14 @@ impl Mapper {
         let mut members = [vec![("type", quoted("record"))], name_members(&name)].concat();
         members
             .push(("fields", self.fields(&[Field::new("key", key.clone()), Field::new("value", value.clone())], map)?));
+        // A reader recognizes the entries by the default name, so any other name needs this marker.
         if name != MAP_ENTRY {
             members.push(("connect.internal.type", quoted("MapEntry")));
         }
         Ok(object(&members))
     }
 
+    /// The JSON array of a record's fields. Their docs are parameters of `parent`.
     fn fields(&mut self, fields: &[Field], parent: &Schema) -> Result<String> {
         let mut texts = Vec::new();
         for Field { name, schema } in fields {
@@ -160,14 +170,17 @@ impl Mapper {
     /// The full name of a named type, and whether this is its first use. A different type with a name that is taken
     /// gets a number after it.
     fn define(&mut self, schema: &Schema, name: Option<String>) -> (String, bool) {
+        // The parameters define an enum or a fixed, so they are compared too. A struct is defined by its fields.
         let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| object(&parameters(schema)));
         let is_same = |other: &Schema| {
             other.name == schema.name && other.kind == schema.kind && content(other) == content(schema)
         };
         let twins = std::mem::take(&mut self.twins);
+        // Skipping `twins` earlier definitions gives each equal branch of a union a name of its own.
         if let Some((name, _)) = self.defined.iter().filter(|(_, defined)| is_same(defined)).nth(twins) {
             return (name.clone(), false);
         }
+
         self.unnamed += usize::from(name.is_none());
         let (base, first) = name.map_or((DEFAULT_NAME.to_owned(), self.unnamed), |name| (name, 1));
         let mut names = (first..).map(|number| if number == 1 { base.clone() } else { format!("{base}{number}") });
@@ -180,6 +193,7 @@ impl Mapper {
         Some(schema.name.as_deref()?.split('.').map(|part| self.name(part)).collect::<Vec<_>>().join("."))
     }
 
+    /// With `scrub.invalid.names`, replaces the characters that an Avro name may not have.
     fn name(&self, name: &str) -> String {
         if self.options.scrubs_names { scrub(name) } else { name.to_owned() }
     }
@@ -194,8 +208,10 @@ impl Mapper {
         }
         if self.options.has_metadata {
             let parameters = parameters(schema);
+            // The default of a field is written with the field, and not with its type.
             let default = schema.default.as_ref().filter(|_| schema.parameter(FIELD_DEFAULT).is_none());
             let default = default.map(|default| self.default(schema, default)).transpose()?;
+            // Avro has only `int` for these, so `connect.type` keeps the width.
             let is_narrow = matches!(schema.kind, Type::Int8 | Type::Int16);
             let metadata = [
                 ("connect.doc", schema.doc.as_deref().map(quoted)),
@@ -207,12 +223,14 @@ impl Mapper {
             ];
             members.extend(metadata.into_iter().filter_map(|(key, value)| Some((key, value?))));
         }
+
         let logical = schema.logical().map(|logical| match logical {
             Logical::Decimal(_) => "decimal",
             Logical::Date => "date",
             Logical::Time => "time-millis",
             Logical::Timestamp => "timestamp-millis",
         });
+        // A logical type that Connect lacks comes from the parameter that has kept it.
         let kept = schema.parameter(LOGICAL_TYPE).filter(|_| matches!(schema.kind, Type::Int64));
         members.extend(logical.or(kept).map(|name| (LOGICAL_TYPE, quoted(name))));
         members.extend(parameters(schema).into_iter().filter(|(key, _)| key.starts_with(AVRO_PREFIX)));
@@ -249,6 +267,7 @@ impl Mapper {
                     members.map(|(field, member)| Ok((self.name(&field.name), self.default(&field.schema, member)?)));
                 Ok(object(&members.collect::<Result<Vec<_>>>()?))
             }
+            // Other scalars have the same JSON as in Connect.
             _ => {
                 let mut text = Vec::new();
                 json::write_payload(&mut text, None, value, json::Options::default())?;
@@ -261,6 +280,7 @@ impl Mapper {
 /// The parameters that belong to the type, and not to the field that has it.
 fn parameters(schema: &Schema) -> Members<'_> {
     let own = schema.parameters.iter().filter(|(key, _)| *key != *FIELD_DEFAULT);
+    // The logical type of a long is written as Avro's own attribute instead.
     let own = own.filter(|(key, _)| *key != *LOGICAL_TYPE || !matches!(schema.kind, Type::Int64));
     own.map(|(key, value)| (&**key, quoted(value))).collect()
 }
@@ -276,6 +296,7 @@ fn field_default(schema: &Schema) -> Option<&Value> {
     schema.default.as_ref().filter(|default| !has_none && !default.is_null())
 }
 
+/// Whether a map with these keys can be an Avro map, whose keys are strings and never null.
 pub(super) fn has_plain_keys(key: &Schema) -> bool {
     key.kind == Type::String && !key.optional
 }

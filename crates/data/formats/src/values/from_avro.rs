@@ -23,7 +23,9 @@ struct Mapper<'a> {
 }
 
 impl Mapper<'_> {
+    /// Maps one type. Here and in the other methods, `None` means that the schema cannot be mapped.
     fn of(&mut self, id: NodeId) -> Option<Schema> {
+        // The budget limits the number of types and their depth, which a recursive schema exceeds.
         self.budget.enter()?;
         let node = self.avro.node(id);
         let schema = match &node.kind {
@@ -34,6 +36,7 @@ impl Mapper<'_> {
         Some(schema)
     }
 
+    /// Maps a type that is not a union, without the metadata that a converter may have added.
     fn plain(&mut self, node: &Node) -> Option<Schema> {
         let logical = match node.logical {
             Some(avro::Logical::Decimal { scale, .. }) => Some(Logical::Decimal(scale.try_into().ok()?)),
@@ -44,6 +47,7 @@ impl Mapper<'_> {
         };
         if let Some(schema) = logical.map(Schema::of_logical) {
             let schema = match node.logical {
+                // A converter writes the default precision for a decimal without one, so that needs no parameter.
                 Some(avro::Logical::Decimal { precision, .. }) if precision != DEFAULT_PRECISION => {
                     schema.with_parameter(PRECISION, precision.to_string())
                 }
@@ -54,7 +58,9 @@ impl Mapper<'_> {
                 _ => schema,
             });
         }
+
         let schema = match &node.kind {
+            // Connect has no null type, so an optional string stands in. `of` has handled unions.
             Kind::Null | Kind::Union(_) => Schema::of(Type::String).with_optional(true),
             Kind::Boolean => Schema::of(Type::Boolean),
             Kind::Int => Schema::of(match property(node, "connect.type").as_str() {
@@ -62,6 +68,8 @@ impl Mapper<'_> {
                 Some("int16") => Type::Int16,
                 _ => Type::Int32,
             }),
+            // Connect lacks the other logical types of a long, such as `timestamp-micros`, so a parameter keeps the
+            // name.
             Kind::Long => match property(node, LOGICAL_TYPE).as_str().filter(|_| node.logical.is_some()) {
                 Some(name) => Schema::of(Type::Int64).with_parameter(LOGICAL_TYPE, name),
                 None => Schema::of(Type::Int64),
@@ -86,18 +94,21 @@ impl Mapper<'_> {
                 Schema::structure(record.fields.iter().map(|field| self.field(field)).collect::<Option<Vec<_>>>()?)
             }
         };
+        // A converter gives `DEFAULT_NAME`, with a number, to structs without a name. They stay unnamed.
         Some(match node.name().filter(|name| !name.full().starts_with(DEFAULT_NAME)) {
             Some(name) => schema.named(name.full()),
             None => schema,
         })
     }
 
+    /// Maps a field of a record. Connect keeps the field's default in the field's schema.
     fn field(&mut self, field: &avro::Field) -> Option<Field> {
         let schema = self.of(field.node)?;
         let node = self.avro.node(field.node);
         // Confluent ignores the default of a nullable field, so that it does not replace the field's nulls.
         let is_ignored = matches!(&node.kind, Kind::Union(branches) if has_one_type(self.avro, branches));
         let schema = match default_of(field, &schema).filter(|default| !is_ignored && !default.is_null()) {
+            // The parameter marks the default as the field's, so that mapping back does not add it to the type.
             Some(default) if self.options.has_metadata && property(node, "connect.default").is_null() => {
                 schema.with_default(default).with_parameter(FIELD_DEFAULT, "true")
             }
@@ -107,6 +118,8 @@ impl Mapper<'_> {
         Some(Field::new(field.name.as_str(), schema))
     }
 
+    /// Maps a union. With one branch besides null, it is that type. Otherwise it is a struct with an optional field for
+    /// each branch.
     fn union(&mut self, branches: &[NodeId]) -> Option<Schema> {
         let avro = self.avro;
         let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(avro, *id)).collect();
@@ -117,8 +130,10 @@ impl Mapper<'_> {
         let short = |id: &NodeId| avro.node(*id).name().map_or(avro.node(*id).label(), avro::Name::short);
         let mut fields = Vec::new();
         for id in &others {
+            // A field has its branch's short name, unless that is ambiguous or `enhanced.avro.schema.support` is set.
             let is_short =
                 !self.options.is_enhanced && others.iter().filter(|other| short(other) == short(id)).count() == 1;
+            // The fields of the other branches must stay null, so none may have a default.
             let schema = self.of(*id)?.with_optional(true).with(|parts| parts.default = None);
             fields.push(Field::new(if is_short { short(id) } else { avro.node(*id).label() }, schema));
         }
@@ -146,6 +161,7 @@ fn map_entry(node: &Node) -> Option<(NodeId, NodeId)> {
     }
 }
 
+/// The value of an attribute that Avro does not define. It is null if the attribute is absent.
 fn property(node: &Node, key: &str) -> Json {
     let text = node.properties().find(|(name, _)| *name == key);
     text.and_then(|(_, text)| serde_json::from_str(&text).ok()).unwrap_or_default()
@@ -169,6 +185,7 @@ fn docs(node: &Node) -> Vec<(Text, Text)> {
 
 /// Applies the attributes that a Connect converter has written, and keeps Avro's own as parameters.
 fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
+    // `json::parse` keeps the order of the parameters.
     let parameters = node.properties().find(|(key, _)| *key == "connect.parameters" && options.has_metadata);
     let parameters = parameters.and_then(|(_, text)| json::parse(&text.into()).ok());
     let schema = schema.with(|parts| {
@@ -185,6 +202,7 @@ fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
         if let Some(Value::Map(entries)) = parameters {
             let given: Vec<(Text, Text)> =
                 entries.iter().map(|(key, value)| (key.to_string().into(), value.to_string().into())).collect();
+            // The converter's own parameters replace the derived ones with the same keys, and come first.
             parts.parameters.retain(|(key, _)| given.iter().all(|(other, _)| other != key));
             parts.parameters.splice(..0, given);
         }
@@ -204,6 +222,7 @@ fn default_of(field: &avro::Field, schema: &Schema) -> Option<Value> {
 fn default(schema: &Schema, given: &Json) -> Option<Value> {
     Some(match (&schema.kind, given) {
         (_, Json::Null) => schema.optional.then_some(Value::Null)?,
+        // In an Avro default, each character is one byte.
         (Type::Bytes, Json::String(text)) => {
             let bytes: Bytes =
                 text.chars().map(|character| u8::try_from(character).ok()).collect::<Option<Vec<u8>>>()?.into();
@@ -227,12 +246,13 @@ fn default(schema: &Schema, given: &Json) -> Option<Value> {
                 .map(|entry| default(key, &entry["key"]).zip(default(value, &entry["value"])))
                 .collect::<Option<_>>()?,
         ),
+        // Avro defines a union's default as a value of its first branch.
         (Type::Struct(fields), _) if schema.name.as_deref() == Some(UNION) => {
             let mut values = vec![Value::Null; fields.len()];
             *values.first_mut()? = default(&fields.first()?.schema, given)?;
             Struct::new(schema.clone(), values).into()
         }
-        // Members that are left to their own defaults could expand exponentially.
+        // Members that are left to their own defaults could expand exponentially, so a missing one counts as null.
         (Type::Struct(fields), Json::Object(members)) => {
             let values =
                 fields.iter().map(|field| default(&field.schema, members.get(&*field.name).unwrap_or(&Json::Null)));

@@ -10,6 +10,7 @@ use crate::protobuf::prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescr
 /// `None` if the message is recursive or too large.
 pub(super) fn schema(message: &MessageDescriptor, options: Options) -> Option<Schema> {
     let mut mapper = Mapper { options, budget: Budget::default() };
+    // A wrapper such as `StringValue` at the top level stands for a plain value.
     match wrapped(message) {
         Some(value) => mapper.item(&value),
         None => mapper.message(message),
@@ -50,6 +51,7 @@ struct Mapper {
 }
 
 impl Mapper {
+    /// Maps a message to a struct. Each oneof becomes a nested struct with an optional field for each member.
     fn message(&mut self, message: &MessageDescriptor) -> Option<Schema> {
         let mut fields = Vec::new();
         for (index, oneof) in oneofs(message).enumerate() {
@@ -64,12 +66,17 @@ impl Mapper {
         Some(Schema::structure(fields).named(self.name(message.full_name())))
     }
 
+    /// The full name with `enhanced.protobuf.schema.support`, and otherwise the short one.
     fn name<'a>(&self, full_name: &'a str) -> &'a str {
         if self.options.is_enhanced { full_name } else { full_name.rsplit('.').next().unwrap_or_default() }
     }
 
+    /// Maps a field, and keeps its number in the parameter `TAG`. `None` if the schema is recursive or too large.
     fn field(&mut self, field: &FieldDescriptor) -> Option<Field> {
+        // The budget limits the number of types and their depth.
         self.budget.enter()?;
+        // With `optional.for.nullables` or `wrapper.for.nullables`, the message shows which scalars can be null.
+        // Without them, every field is optional.
         let has_nullables = self.options.uses_optional || self.options.uses_wrappers;
         let schema = match entry(field) {
             Some((key, value)) => {
@@ -88,6 +95,7 @@ impl Mapper {
     }
 
     /// The schema of one value of a field.
+    /// It includes the name and the parameters that a converter has kept in `confluent.field_meta`.
     fn item(&mut self, field: &FieldDescriptor) -> Option<Schema> {
         Some(self.plain(field)?.with(|parts| {
             parts.name = meta(field, NAME).map(Into::into).or(parts.name.take());
@@ -99,7 +107,9 @@ impl Mapper {
         }))
     }
 
+    /// Maps the type of a field, without the name and the parameters that `item` adds.
     fn plain(&mut self, field: &FieldDescriptor) -> Option<Schema> {
+        // Connect has fewer integer types, so the parameter `TYPE` keeps Protobuf's for mapping back.
         let typed = |kind, name: &str| Schema::of(kind).with_parameter(TYPE, name);
         let int32 = || match meta(field, "connect.type").as_deref() {
             Some("int8") => Schema::of(Type::Int8),
@@ -139,6 +149,7 @@ impl Mapper {
                 ("google.type.Date", _) => Schema::of_logical(Logical::Date),
                 ("google.type.TimeOfDay", _) => Schema::of_logical(Logical::Time),
                 ("google.protobuf.Timestamp", _) => Schema::of_logical(Logical::Timestamp),
+                // With `wrapper.for.nullables`, a wrapper is its value. The narrow integer type is on the outer field.
                 ("google.protobuf.Int32Value", _) if self.options.uses_wrappers => int32(),
                 (_, Some(value)) if self.options.uses_wrappers => self.item(&value)?,
                 _ => self.message(&message)?,

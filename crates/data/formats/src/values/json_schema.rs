@@ -11,15 +11,19 @@ use super::{Budget, Options};
 const ENUM: &str = "io.confluent.connect.json.Enum";
 /// Starts the parameters that are not written to `connect.parameters`.
 const NAMESPACE: &str = "io.confluent.connect.json";
+/// The position of a field or a branch, because the members of a JSON object have no order.
 const INDEX: &str = "connect.index";
+/// Connect's type, where JSON Schema's is less specific.
 const TYPE: &str = "connect.type";
 
 pub(super) fn payload_options(options: Options) -> json::Options {
     json::Options { numeric_decimals: options.numeric_decimals, replace_null_with_default: !options.ignores_defaults }
 }
 
+/// The JSON Schema for `schema`. An optional schema or a union becomes a list of branches.
 pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
     let mut branches = Vec::from_iter(schema.optional.then(|| json!({ "type": "null" })));
+    // A struct named `UNION` has one optional field for each branch.
     if schema.name.as_deref() == Some(UNION) {
         for (index, field) in schema.fields().iter().enumerate() {
             branches.push(indexed(required(&field.schema, options)?, index));
@@ -30,6 +34,7 @@ pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
         return required(schema, options);
     }
     // A value that fits two branches is invalid under `oneOf`.
+    // So overlapping types need `anyOf`. An enum has no `type` and holds strings, and every integer is a number.
     let types = branches.iter().map(|branch| branch["type"].as_str().unwrap_or("string").replace("integer", "number"));
     let overlaps = types.collect::<std::collections::BTreeSet<_>>().len() < branches.len();
     Ok(if overlaps { json!({ "anyOf": branches }) } else { json!({ "oneOf": branches }) })
@@ -40,6 +45,7 @@ fn indexed(mut schema: Json, index: usize) -> Json {
     schema
 }
 
+/// The JSON Schema for `schema` without the branch for null.
 fn required(schema: &Schema, options: Options) -> Result<Json> {
     let of = |schema| from_connect(schema, options);
     let is_numeric = options.numeric_decimals && matches!(schema.logical(), Some(Logical::Decimal(_)));
@@ -52,6 +58,7 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         Type::Bytes => json!({ "type": if is_numeric { "number" } else { "string" }, TYPE: "bytes" }),
         Type::Float32 | Type::Float64 => json!({ "type": "number", TYPE: schema.kind.name() }),
         Type::Array(item) => json!({ "type": "array", "items": of(item)? }),
+        // Only required strings can be the keys of an object. Any other map is an array of entries.
         Type::Map(key, value) if has_plain_keys(key) => {
             json!({ "type": "object", TYPE: "map", "additionalProperties": of(value)? })
         }
@@ -72,6 +79,8 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         }
         integer => json!({ "type": "integer", TYPE: integer.name() }),
     };
+
+    // Without a default, the text stays empty and parses as null, which the loop below leaves out.
     let mut default = Vec::new();
     schema
         .default
@@ -104,10 +113,13 @@ struct Mapper<'a> {
 }
 
 impl Mapper<'_> {
+    /// Maps one subschema. `None` if Connect cannot express it.
     fn of(&mut self, node: &Json) -> Option<Schema> {
+        // The budget limits the number of types and their depth, which a recursive `$ref` exceeds.
         self.budget.enter()?;
         let schema = match (&node["$ref"], node.get("oneOf").or(node.get("anyOf")), &node["type"]) {
             _ if node.get("allOf").is_some() => return None,
+            // Only a JSON Pointer within this schema can be followed.
             (Json::String(target), ..) => self.of(self.root.pointer(target.strip_prefix('#')?)?)?,
             (_, Some(branches), _) if node.get("properties").is_none() => {
                 let branches = branches.as_array()?;
@@ -130,6 +142,7 @@ impl Mapper<'_> {
         Some(schema)
     }
 
+    /// Connect's type for `name`, which is the `type` of `node` or one item of that list.
     fn kind(&mut self, node: &Json, name: &Json) -> Option<Type> {
         Some(match (name.as_str(), node[TYPE].as_str()) {
             (Some("string" | "number"), Some("bytes")) => Type::Bytes,
@@ -147,6 +160,8 @@ impl Mapper<'_> {
                 Type::Map(self.of(&entry["key"])?, self.of(&entry["value"])?)
             }
             (Some("array"), _) => Type::Array(self.of(&node["items"])?),
+            // An object without `properties` is a map. If `additionalProperties` is absent too, its values have no
+            // type.
             (Some("object") | None, _) => match node["properties"].as_object() {
                 Some(properties) => Type::Struct(self.fields(properties, &node["required"])?),
                 None => Type::Map(Schema::of(Type::String), self.of(&node["additionalProperties"])?),
@@ -155,6 +170,7 @@ impl Mapper<'_> {
         })
     }
 
+    /// The fields in the order of `connect.index`. A property with that index was written by a converter.
     /// A converter lists no required properties; its fields are required unless they have a branch for null.
     fn fields(&mut self, properties: &Map<String, Json>, required: &Json) -> Option<Vec<Field>> {
         let mut properties: Vec<_> = properties.iter().collect();
@@ -170,6 +186,7 @@ impl Mapper<'_> {
     }
 }
 
+/// The type of a list of branches: the only one besides null, or else a struct with an optional field for each.
 /// `others` are those of the `branches` that are not null.
 fn union(others: Vec<Schema>, branches: usize) -> Option<Schema> {
     let is_optional = others.len() < branches || others.iter().any(|other| other.optional);
@@ -182,6 +199,7 @@ fn union(others: Vec<Schema>, branches: usize) -> Option<Schema> {
         return None;
     }
     let member = |(index, schema): (usize, Schema)| {
+        // The fields of the other branches must stay null, so none may have a default.
         Field::new(format!("{UNION}.field.{index}"), schema.with_optional(true).with(|parts| parts.default = None))
     };
     Some(Schema::structure(others.into_iter().enumerate().map(member)).named(UNION).with_optional(is_optional))
@@ -195,6 +213,7 @@ fn symbols(node: &Json) -> Option<Vec<&str>> {
     }
 }
 
+/// Adds the name, the doc, the version, the parameters and the default that `node` declares.
 fn annotated(schema: Schema, node: &Json) -> Schema {
     let schema = schema.with(|parts| {
         parts.name = node["title"].as_str().map(Into::into);
@@ -209,6 +228,7 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
         }
     });
     // The defaults of nested values could expand exponentially.
+    // So objects, and arrays with a first item, are ignored.
     let default = node.get("default").filter(|value| !value.is_null() && !value.is_object() && value[0].is_null());
     match default
         .and_then(|default| json::parse_payload(&default.to_string().into(), Some(&schema), Default::default()).ok())

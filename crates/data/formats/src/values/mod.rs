@@ -57,6 +57,7 @@ pub struct Options {
 pub fn derive(format: SchemaType, schema: Option<&Schema>, options: Options) -> Result<String> {
     match (format, schema) {
         (SchemaType::Avro, _) => avro_schema::text(schema, options),
+        // Without earlier versions of the message, no field number is taken yet.
         (SchemaType::Protobuf, Some(schema)) => protobuf_schema::text(schema, options, &[]),
         (SchemaType::Json, Some(schema)) => Ok(json_schema::from_connect(schema, options)?.to_string()),
         (SchemaType::Json, None) => Ok("{}".to_owned()),
@@ -69,14 +70,17 @@ pub fn schema_of(codec: &Codec, options: Options) -> Option<Schema> {
     match (codec.schema(), codec.message()) {
         (Registered::Avro(avro), _) => from_avro::schema(&avro, options),
         (_, Some(message)) => from_protobuf::schema(message, options),
+        // The flag is `normalize`, which the mapping does not need.
         (registered, None) => json_schema::to_connect(&registered.stored_text(false)),
     }
 }
 
 /// Appends the payload of a value. After an error, it may have appended a part.
+/// `schema` is the value's own schema, if it has one.
 pub fn write(codec: &Codec, schema: Option<&Schema>, value: &Value, options: Options, out: &mut Vec<u8>) -> Result<()> {
     match (codec.schema(), schema, codec.message()) {
         (Registered::Avro(avro), Some(_), _) => AvroWriter::new(&avro, options).append(schema, value, out),
+        // The schema that is derived for data without a schema is the record `Anything`.
         (Registered::Avro(_), None, _) if options.is_derived => avro_data::write_anything(value, out),
         (_, Some(schema), Some(message)) => protobuf_data::write(message, schema, value, options, out),
         (Registered::Json(registered), Some(schema), _) => {
@@ -107,6 +111,7 @@ pub fn read(codec: &Codec, schema: Option<&Schema>, payload: &Bytes, options: Op
         }
         (_, Some(schema), Some(message)) => protobuf_data::read(message, schema, payload),
         (Registered::Json(_), Some(schema), _) => json::parse_instance(payload, schema, payload_options(options)),
+        // Without a Connect schema, the payload is read through JSON as untyped data.
         _ => {
             let mut text = Vec::new();
             codec.decode_known(payload, &mut text).map_err(Error::data)?;
@@ -139,6 +144,7 @@ impl Budget {
 fn or_default<'a>(schema: &'a Schema, value: &'a Value, options: Options) -> &'a Value {
     match (value, &schema.default) {
         (Value::Null, Some(default)) if !(options.ignores_defaults && schema.optional) => {
+            // The note lets the caller warn of the change, or reject the record.
             Loss::NullToDefault.note_if(!default.is_null());
             default
         }
@@ -162,6 +168,7 @@ fn mismatch(expected: &str, value: &Value) -> Error {
 
 /// Replaces what a name may not contain as Confluent does: URL encoding, and then `_` for each `%` and other sign.
 fn scrub(name: &str) -> String {
+    // A name cannot start with a digit.
     let mut scrubbed = String::from(if name.starts_with(|first: char| first.is_ascii_digit()) { "x" } else { "" });
     for byte in name.bytes() {
         match byte {

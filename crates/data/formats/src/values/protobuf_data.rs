@@ -17,6 +17,10 @@ type Read<T = Value> = std::result::Result<T, DataError>;
 /// A field of a message with the value to write.
 type Given<'a> = (FieldDescriptor, &'a Schema, &'a Value);
 
+/// Appends `value` as the content of the message `kind`: a struct, a logical type, or a scalar in a wrapper.
+///
+/// Throughout this file, a change to a value is noted as a `Loss`, which the caller can collect to warn or to reject
+/// the record.
 pub(super) fn write(
     kind: &MessageDescriptor,
     schema: &Schema,
@@ -25,6 +29,7 @@ pub(super) fn write(
     out: &mut Vec<u8>,
 ) -> Result<()> {
     let number = |number: i64| Scalar::Integer(number.into());
+    // A logical type gives the values of the message's fields 1, 2, and so on.
     let values: &[Scalar<'_>] = match (kind.full_name(), value) {
         (_, Value::Struct(row)) => {
             let mut given = Vec::with_capacity(row.values.len());
@@ -39,12 +44,14 @@ pub(super) fn write(
             &time::date_of((*days).into()).ok_or_else(|| Error::data("the date is out of range"))?.map(number)
         }
         ("google.type.TimeOfDay", Value::Time(ms)) => {
+            // The fields are hours, minutes, seconds and nanoseconds.
             &[ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000 * NANOS_PER_MS as i32]
                 .map(|part| number(part.into()))
         }
         ("google.protobuf.Timestamp", Value::Timestamp(ms)) => {
             &[ms.div_euclid(1000), ms.rem_euclid(1000) * NANOS_PER_MS].map(number)
         }
+        // Any other value needs one of Google's wrappers, and goes into its only field.
         (name, _) => {
             return write_field(&wrapped(kind).ok_or_else(|| mismatch(name, value))?, schema, value, options, out);
         }
@@ -52,11 +59,13 @@ pub(super) fn write(
     write_scalars(kind, values, out).map_err(Error::data)
 }
 
+/// Appends each field of `row` to `given`, with the message's field of that name.
 /// Skips the fields that the message lacks. Only a schema from the registry can lack some.
 fn match_fields<'a>(kind: &MessageDescriptor, row: &'a Struct, options: Options, given: &mut Vec<Given<'a>>) {
     for (data::Field { name, schema }, value) in row.schema.fields().iter().zip(&row.values) {
         let scrubbed = || options.scrubs_names.then(|| kind.get_field_by_name(&scrub_name(name)))?;
         match (value, kind.get_field_by_name(name).or_else(scrubbed)) {
+            // A oneof is a nested struct in Connect, but its members are fields of the message itself.
             (Value::Struct(members), _) if oneof_name(schema).is_some() => match_fields(kind, members, options, given),
             (_, Some(field)) => given.push((field, schema, value)),
             (_, None) => Loss::DroppedField.note_if(!value.is_null()),
@@ -64,6 +73,7 @@ fn match_fields<'a>(kind: &MessageDescriptor, row: &'a Struct, options: Options,
     }
 }
 
+/// Appends the fields in the order of their numbers. A null takes its default, or leaves an optional field unset.
 fn write_fields(
     kind: &MessageDescriptor,
     mut given: Vec<Given<'_>>,
@@ -73,12 +83,15 @@ fn write_fields(
     given.retain_mut(|(field, schema, value)| {
         *value = or_default(schema, value, options);
         let is_unset = value.is_null() && schema.optional;
+        // Without presence, a reader cannot tell an unset field from an empty one or a zero.
         if is_unset && !has_presence(field) {
             if field.is_list() || field.is_map() { Loss::NullToEmpty.note() } else { Loss::NullToZero.note() }
         }
         !is_unset
     });
+
     given.sort_by_key(|(field, ..)| field.number());
+    // This rejects duplicate fields, several members of a oneof, and missing required fields.
     check_numbers(kind, &given, |(field, ..)| field.number()).map_err(Error::data)?;
     given.iter().try_for_each(|(field, schema, value)| {
         write_field(field, schema, value, options, out)
@@ -86,6 +99,7 @@ fn write_fields(
     })
 }
 
+/// Appends a singular field, a list or a map, with its keys.
 fn write_field(
     descriptor: &FieldDescriptor,
     schema: &Schema,
@@ -119,14 +133,17 @@ fn write_field(
     }
 }
 
+/// Appends one value without a key or a length. Fails if the type cannot hold it.
 fn write_item(kind: &Kind, schema: &Schema, value: &Value, options: Options, out: &mut Vec<u8>) -> Result<()> {
     let scalar = match (kind, value) {
         (Kind::Message(kind), _) => return write(kind, schema, value, options, out),
+        // The string is a symbol, or the number that reading gives for an unknown one.
         (Kind::Enum(choice), Value::String(name)) => choice
             .get_value_by_name(name)
             .map(|symbol| symbol.number().into())
             .or_else(|| name.parse().ok())
             .map(Scalar::Integer),
+        // Connect has no unsigned type. A negative number is no loss if it was read from such a field.
         (Kind::Uint64 | Kind::Fixed64, Value::Int64(number)) => {
             Loss::Unsigned.note_if(*number < 0 && !matches!(schema.parameter(TYPE), Some("uint64" | "fixed64")));
             Some(Scalar::Integer(number.cast_unsigned().into()))
@@ -155,8 +172,10 @@ pub(super) fn read(kind: &MessageDescriptor, schema: &Schema, payload: &Bytes) -
 struct Input<'a>(&'a Bytes);
 
 impl Input<'_> {
+    /// Reads a message as a struct, as a logical type, or as the value of a wrapper, whichever `schema` is.
     fn message(&self, kind: &MessageDescriptor, value: &[Entry<'_>], schema: &Schema) -> Read {
         let message = Message::read(kind, value, 0)?;
+        // Connect's schema has no fields for unknown fields or extensions.
         Loss::DroppedField.note_if(
             message.has_unknown() || kind.extensions().any(|extension| !message.get(extension.number()).is_empty()),
         );
@@ -166,26 +185,33 @@ impl Input<'_> {
             Loss::TruncatedTime.note_if(nanos % NANOS_PER_MS != 0);
             Read::Ok(i128::from(nanos / NANOS_PER_MS))
         };
+
         let value = match (schema.logical(), &schema.kind) {
             (_, Type::Struct(_)) => return self.structure(kind, &message, schema),
             (Some(Logical::Decimal(scale)), _) => {
+                // Field 1 is the unscaled value, which is empty if it is not set, and field 3 is the scale.
                 let bytes = Some(self.0.slice_ref(message.bytes(1)?)).filter(|bytes| !bytes.is_empty());
                 let decimal = Decimal::from_bytes(bytes.unwrap_or(Bytes::from_static(&[0])), number(3)? as i32);
+                // The number keeps its own scale if the schema's would lose digits.
                 decimal.ok().map(|decimal| decimal.with_scale(scale).unwrap_or(decimal).into())
             }
             (Some(Logical::Date), _) => {
+                // The fields are the year, the month and the day.
                 time::days_of([message.integer(1)?, message.integer(2)?, message.integer(3)?]).map(Value::Date)
             }
+            // The fields are hours, minutes, seconds and nanoseconds.
             (Some(Logical::Time), _) => ((number(1)? * 3600 + number(2)? * 60 + number(3)?) * 1000 + millis(4)?)
                 .try_into()
                 .ok()
                 .map(Value::Time),
+            // The fields are seconds and nanoseconds.
             (Some(Logical::Timestamp), _) => (number(1)? * 1000 + millis(2)?).try_into().ok().map(Value::Timestamp),
             (None, _) => return self.item(&Field::numbered(kind, 1)?.kind, message.get(1), schema),
         };
         value.ok_or_else(|| DataError::new(format_args!("the {} is out of range", kind.full_name())))
     }
 
+    /// Reads a struct, whose schema has a field for each oneof and then the other fields. An unset oneof is null.
     fn structure(&self, kind: &MessageDescriptor, message: &Message<'_>, schema: &Schema) -> Read {
         let mut values = Vec::with_capacity(schema.fields().len());
         for (oneof, union) in oneofs(kind).zip(schema.fields()) {
@@ -203,16 +229,19 @@ impl Input<'_> {
         Ok(Struct::new(schema.clone(), values).into())
     }
 
+    /// Reads one field of `message`.
     fn field(&self, message: &Message<'_>, field: &FieldDescriptor, schema: &Schema) -> Read {
         let kind = field.kind();
         let value = message.get(field.number());
         match &schema.kind {
+            // `items` unpacks a packed list. Each item is passed on as a value with one occurrence.
             Type::Array(item) => items(&kind, value)?
                 .chunks(1)
                 .map(|element| self.item(&kind, element, item))
                 .collect::<Read<_>>()
                 .map(Value::Array),
             Type::Map(keys, values) => self.map(field, value, keys, values),
+            // An unset field with presence is null if the schema allows that. In a map's entry, it means the default.
             _ if value.is_empty() && has_presence(field) && !field.parent_message().is_map_entry() => {
                 Loss::NullToZero.note_if(!schema.optional);
                 if schema.optional { Ok(Value::Null) } else { self.item(&kind, value, schema) }
@@ -232,6 +261,7 @@ impl Input<'_> {
         let mut entries = value.chunks(1).map(read).collect::<Read<Vec<_>>>()?;
         if field.is_map() {
             let number = |key: &Value| key.as_i64().unwrap_or((*key == Value::Boolean(true)).into());
+            // After reversing, the stable sort puts the last entry of each key first, and `dedup_by` keeps that one.
             entries.reverse();
             entries.sort_by(|(a, _), (b, _)| (a.as_str(), number(a)).cmp(&(b.as_str(), number(b))));
             entries.dedup_by(|(a, _), (b, _)| a == b);
@@ -239,12 +269,14 @@ impl Input<'_> {
         Ok(Value::Map(entries))
     }
 
+    /// Reads one value that is not a list or a map.
     fn item(&self, kind: &Kind, value: &[Entry<'_>], schema: &Schema) -> Read {
         if let Kind::Message(kind) = kind {
             return self.message(kind, value, schema);
         }
         let narrow = |_| DataError::new(format_args!("the number does not fit the type {}", schema.kind.name()));
         Ok(match (Scalar::read(kind, value)?, &schema.kind) {
+            // An enum is its symbol, or the text of an unknown number.
             (Scalar::Integer(number), Type::String) => {
                 match kind.as_enum().and_then(|choice| choice.get_value(number as i32)) {
                     Some(known) => known.name().into(),
@@ -255,6 +287,7 @@ impl Input<'_> {
             (Scalar::Integer(number), Type::Int16) => Value::Int16(number.try_into().map_err(narrow)?),
             (Scalar::Integer(number), Type::Int32) => Value::Int32(number.try_into().map_err(narrow)?),
             (Scalar::Integer(number), _) => {
+                // A uint64 above `i64::MAX` keeps its bits and becomes negative.
                 Loss::Unsigned.note_if(i64::try_from(number).is_err());
                 Value::Int64(number as i64)
             }

@@ -22,7 +22,9 @@ pub(super) struct Numbers<'a> {
     earlier: &'a [MessageDescriptor],
     /// The numbers that fields have from the message that they were read from.
     tags: BTreeSet<u32>,
+    /// The numbers that `assign` has given out.
     assigned: BTreeSet<u32>,
+    /// Where the search for an unused number continues.
     next: u32,
 }
 
@@ -47,9 +49,12 @@ impl<'a> Numbers<'a> {
 
     /// The field's last number, or else its tag, or else the lowest number that no version has used. A field that
     /// returns with another type is a new field. `kind` is its type in the schema's text.
+    /// A tag is the number that the field had in the message that it was read from.
     pub fn assign(&mut self, name: &str, kind: &str, is_repeated: bool, tag: Option<u32>) -> u32 {
         let is_same = |field: &FieldDescriptor| {
             let has_kind = match field.kind() {
+                // An imported type has its package in `kind`. A generated type can have a counter in its name, which is
+                // ignored.
                 Kind::Message(named) if named.parent_file() != field.parent_file() => kind.ends_with(named.name()),
                 Kind::Message(named) => {
                     kind.trim_matches(char::is_numeric) == named.name().trim_matches(char::is_numeric)
@@ -57,13 +62,17 @@ impl<'a> Numbers<'a> {
                 Kind::Enum(named) => kind == named.name(),
                 scalar => kind == format!("{scalar:?}"),
             };
+            // A field of the newest version keeps its number whatever its type.
             self.earlier.first() == Some(field.parent_message())
                 || (has_kind && is_repeated == (field.is_list() || field.is_map()))
         };
+
         let last = self.earlier.iter().filter_map(|message| message.get_field_by_name(name)).find(is_same);
+        // The number is lost if a later version has given it to another field.
         let last = last
             .map(|field| field.number())
             .filter(|number| self.owner(*number).is_some_and(|owner| owner.name() == name));
+
         // The end of the numbers from this one on that cannot be used.
         let taken = |number: u32| {
             let mut reserved = self.earlier.iter().flat_map(|message| message.reserved_ranges()).chain([RESERVED]);
@@ -73,8 +82,10 @@ impl<'a> Numbers<'a> {
                 .map(|range| range.end)
                 .or(is_used.then(|| number.saturating_add(1)))
         };
+
         let mut next = self.next;
         let number = last.or(tag.filter(|tag| taken(*tag).is_none())).unwrap_or_else(|| {
+            // The search also skips the tags of other fields, so that those can keep them.
             while let Some(end) = taken(next).or(self.tags.get(&next).map(|tag| tag + 1)) {
                 next = end;
             }
@@ -96,21 +107,30 @@ impl Encoder {
         schema: Option<&Schema>,
         options: Options,
     ) -> Result<Writer, Error> {
+        // Only a Protobuf schema that was derived from the values has numbers to choose.
         let (Some(schema), Registered::Protobuf(file), true) = (schema, derived.schema(), options.is_derived) else {
             return self.fetch(topic, Some(derived)).await;
         };
+
         let subject = self.subject(topic, Some(derived))?;
         let mut versions = Versions::default();
+        // The message indexes `[0]` select the first message, which is the one for the records.
         let name = file.message(&[0]).map(|message| message.name().to_owned()).unwrap_or_default();
-        versions.update(&self.client, &subject, &name, None).await?;
+        let own_id = None;
+        versions.update(&self.client, &subject, &name, own_id).await?;
+
         for _ in 0..MAX_ATTEMPTS {
             let numbered = versions.number(schema, options)?;
+            // `select` registers the schema or looks it up, and returns its id first.
             let selected = match self.select(&subject, Some(&numbered)).await {
+                // The subject lacks the renumbered schema, but may have the schema as it was derived.
                 Err(Error::Registry { status: 404, .. }) if self.options.selection == Selection::Lookup => {
                     return self.fetch(topic, Some(derived)).await;
                 }
                 selected => selected?,
             };
+            // Another writer may have registered a version before this one. The numbers hold if they come out the same
+            // with that version.
             versions.update(&self.client, &subject, &name, Some(selected.0)).await?;
             if versions.number(schema, options)? == numbered {
                 return self.cache(topic, Some(derived), selected);
@@ -121,20 +141,24 @@ impl Encoder {
 }
 
 /// The message in each version of a subject.
+/// The key is the version's number. `None` is a version that does not count.
 #[derive(Default)]
 struct Versions(BTreeMap<i32, Option<MessageDescriptor>>);
 
 impl Versions {
     /// Fetches new versions, up to the one with the id `own`. That one has no records yet, so it does not count.
+    /// `name` selects the message in each version, with the file's first one as the fallback.
     async fn update(&mut self, client: &Client, subject: &str, name: &str, own: Option<i32>) -> Result<(), Error> {
-        let mut numbers = match client.versions(subject, true).await {
+        let include_deleted = true;
+        let mut numbers = match client.versions(subject, include_deleted).await {
+            // The subject does not exist yet.
             Err(Error::Registry { status: 404, .. }) => Vec::new(),
             numbers => numbers?,
         };
         numbers.retain(|number| !self.0.contains_key(number));
         numbers.sort_unstable();
         for number in numbers {
-            let version = client.version(subject, Some(number), true).await?;
+            let version = client.version(subject, Some(number), include_deleted).await?;
             if Some(version.id) == own {
                 self.0.insert(number, None);
                 break;
@@ -150,6 +174,7 @@ impl Versions {
         Ok(())
     }
 
+    /// Derives the Protobuf schema for `schema`, with field numbers that agree with these versions.
     fn number(&self, schema: &Schema, options: Options) -> Result<ResolvedSchema, Error> {
         let earlier: Vec<_> = self.0.values().rev().flatten().cloned().collect();
         let text = protobuf_schema::text(schema, options, &earlier).map_err(|error| Error::Config(error.message))?;

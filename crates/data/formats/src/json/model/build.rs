@@ -38,8 +38,10 @@ const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
 const UNCOMPARED: [&str; 4] = ["contains", "propertyNames", "unevaluatedProperties", "unevaluatedItems"];
 
 impl Model {
+    /// Builds the model of document 0, which is the schema itself. The other documents are its references.
     /// With `follows_dynamic`, a dynamic reference counts as all of its possible targets. That model is not compared.
     pub(in crate::json) fn build(documents: &Documents<'_>, follows_dynamic: bool) -> Built<Self> {
+        // The first shape, with the id `ANY`, is the schema `true`.
         let model = Self {
             shapes: vec![Shape::Any],
             root: ANY,
@@ -56,12 +58,16 @@ impl Model {
             ids: HashMap::new(),
             subschemas: Vec::new(),
         };
+
         builder.model.root = builder.id(documents.root(0));
+        // Building a shape can append further subschemas, so the list grows during the loop.
         let mut next = 0;
         while let Some(&(id, at)) = builder.subschemas.get(next) {
             builder.model.shapes[id] = builder.shape(at)?;
             next += 1;
         }
+
+        // Measuring also rejects cycles and excessive nesting, so that later code can recurse safely.
         let Builder { mut model, subschemas, .. } = builder;
         let mut extents = vec![Extent::Unknown; model.shapes.len()];
         for (id, at) in subschemas {
@@ -72,6 +78,7 @@ impl Model {
     }
 
     /// The depth and the number of the subschemas that apply to one value through `id`.
+    /// `depth` is the length of the chain that has led to `id`, and `extents` caches the results.
     fn measure(&self, id: Id, depth: usize, extents: &mut [Extent]) -> Result<(usize, usize), String> {
         let too_deep = || format!("$ref and combinations nest deeper than the limit of {MAX_REFERENCE_DEPTH}");
         match extents[id] {
@@ -80,8 +87,10 @@ impl Model {
             Extent::Unknown if depth > MAX_REFERENCE_DEPTH => return Err(too_deep()),
             Extent::Unknown => extents[id] = Extent::InProgress,
         }
+
         let mut height = 1;
         let mut count = 1;
+        // `in_place` gives the subschemas that apply to the same value, and not to a property or an item.
         for part in self.shapes[id].in_place() {
             let extent = self.measure(part, depth + 1, extents)?;
             height = height.max(extent.0 + 1);
@@ -91,10 +100,12 @@ impl Model {
             }
         }
         extents[id] = Extent::Known(height, count);
+        // `depth` misses a chain that continues through a cached result. `height` also counts the subschema itself.
         if height > MAX_REFERENCE_DEPTH + 1 { Err(too_deep()) } else { Ok((height, count)) }
     }
 }
 
+/// The state of measuring one subschema. A known extent has the two results of `Model::measure`.
 #[derive(Clone, Copy)]
 enum Extent {
     Unknown,
@@ -105,8 +116,10 @@ enum Extent {
 struct Builder<'a> {
     documents: &'a Documents<'a>,
     follows_dynamic: bool,
+    /// The number of targets of all dynamic references so far.
     dynamic_edges: usize,
     model: Model,
+    /// The id of each subschema, by its document and its byte offset there.
     ids: HashMap<(usize, usize), Id>,
     /// All subschemas found so far, in the order in which they are built.
     subschemas: Vec<(Id, Location<'a>)>,
@@ -123,6 +136,7 @@ impl<'a> Builder<'a> {
         if let Some(id) = self.ids.get(&at.key()) {
             return *id;
         }
+        // `Any` is a placeholder until `Model::build` reaches this subschema.
         let id = self.add(Shape::Any);
         self.ids.insert(at.key(), id);
         self.subschemas.push((id, at));
@@ -132,6 +146,7 @@ impl<'a> Builder<'a> {
         id
     }
 
+    /// The id of the subschema under `keyword`, or `ANY` if the keyword is absent.
     fn optional(&mut self, at: Location<'a>, keyword: &str) -> Id {
         at.get(keyword).map_or(ANY, |at| self.id(at))
     }
@@ -152,6 +167,7 @@ impl<'a> Builder<'a> {
         self.list(at, keyword)?.iter().map(|name| Ok(self.text(at.with(name), "a property name")?.to_owned())).collect()
     }
 
+    /// The members of the object under `keyword`. There are none if the keyword is absent.
     fn members(&self, at: Location<'a>, keyword: &str) -> Built<Vec<(&'a String, Location<'a>)>> {
         let Some(at) = at.get(keyword) else { return Ok(Vec::new()) };
         let members = at.tree.as_object().ok_or_else(|| self.expected(at, keyword, "an object"))?;
@@ -166,6 +182,7 @@ impl<'a> Builder<'a> {
         Ok(self.members(at, keyword)?.into_iter().map(|(key, at)| (key.clone(), self.id(at))).collect())
     }
 
+    /// Builds the shape of one subschema. Each group of keywords gives a part, and several parts form an `allOf`.
     fn shape(&mut self, at: Location<'a>) -> Built<Shape> {
         match at.tree.value {
             Value::Bool(accepts) => return Ok(if accepts { Shape::Any } else { Shape::Never }),
@@ -203,10 +220,12 @@ impl<'a> Builder<'a> {
         Ok(parts.pop().unwrap_or(Shape::Any))
     }
 
+    /// The shape of the `$ref` in the object `from`. `reference` is the keyword's value.
     fn reference(&mut self, from: Location<'a>, reference: Location<'a>) -> Built<Shape> {
         let uri = self.text(reference, "$ref")?;
         match self.documents.resolve(from, uri) {
             Some(target) => Ok(Shape::Ref(self.id(target))),
+            // A reference to a meta-schema is allowed. It is not fetched, and counts as accepting anything.
             None if uri.contains("://json-schema.org/") => Ok(Shape::Any),
             None => {
                 let uri = reference.tree.excerpt();
@@ -217,6 +236,7 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Appends the parts for the keywords that apply to values of any type.
     fn untyped_parts(&mut self, at: Location<'a>, parts: &mut Vec<Shape>) -> Built<()> {
         if let Some(values) = at.get("enum") {
             let values = self.list(values, "enum")?.iter().map(|value| (comparable(value), value.excerpt()));
@@ -234,11 +254,13 @@ impl<'a> Builder<'a> {
             parts.push(Shape::Conditional(branches));
         }
         for keyword in UNCOMPARED {
+            // The id is not needed. Requesting it queues the subschema, so that its keywords are checked.
             self.optional(at, keyword);
         }
         Ok(())
     }
 
+    /// Appends the parts for `type`, or for the types that other keywords imply. A list of types is an `anyOf`.
     fn typed_parts(&mut self, at: Location<'a>, parts: &mut Vec<Shape>) -> Built<()> {
         let Some(given) = at.get("type") else {
             for (name, _) in IMPLIED_TYPES.iter().filter(|(_, keys)| keys.iter().any(|key| at.get(key).is_some())) {
@@ -246,10 +268,12 @@ impl<'a> Builder<'a> {
             }
             return Ok(());
         };
+
         let Some(names) = given.tree.as_array() else {
             parts.push(self.typed(at, self.text(given, "type")?)?);
             return Ok(());
         };
+
         let mut branches = Vec::new();
         let mut seen = HashSet::new();
         for name in names {
@@ -263,6 +287,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
+    /// The shape for the type `name`, with the keywords of `at` that apply to that type.
     fn typed(&mut self, at: Location<'a>, name: &str) -> Built<Shape> {
         Ok(match name {
             "null" => Shape::Null,
@@ -285,6 +310,7 @@ impl<'a> Builder<'a> {
         })
     }
 
+    /// The numbers of those of `keywords` that are present.
     fn bounds(&self, at: Location<'a>, keywords: &[&'static str]) -> Built<Vec<Bound>> {
         let mut bounds = Vec::new();
         for (keyword, given) in keywords.iter().filter_map(|&keyword| Some((keyword, at.get(keyword)?))) {
@@ -298,6 +324,7 @@ impl<'a> Builder<'a> {
         Ok(bounds)
     }
 
+    /// Checks a regular expression by translating it, and returns the original text.
     fn pattern(&self, at: Location<'a>, pattern: &str) -> Built<String> {
         match crate::json::pattern::translate(pattern) {
             Ok(_) => Ok(pattern.to_owned()),
@@ -306,6 +333,7 @@ impl<'a> Builder<'a> {
     }
 
     fn array(&mut self, at: Location<'a>) -> Built<Array> {
+        // The subschemas of a tuple's positions, and the keyword for all further items. Both depend on the draft.
         let (prefix, rest) = match (at.get("prefixItems"), at.get("items")) {
             (Some(prefix), _) if self.documents.draft(at) == Draft::Of2020 => {
                 (self.schema_list(prefix, "prefixItems")?, "items")
@@ -338,9 +366,12 @@ impl<'a> Builder<'a> {
             dependent_required: IndexMap::new(),
             dependent_schemas: IndexMap::new(),
         };
+
         for (pattern, schema) in self.members(at, "patternProperties")? {
             object.patterns.insert(self.pattern(schema, pattern)?, self.id(schema));
         }
+        // Later drafts split `dependencies` into the other two. In each, an array lists names, and any other value is a
+        // subschema.
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (name, dependency) in self.members(at, keyword)? {
                 if dependency.tree.as_array().is_some() {
@@ -354,8 +385,10 @@ impl<'a> Builder<'a> {
     }
 }
 
+/// A text that is the same for equal JSON values, whatever their order of keys and their notation of numbers.
 fn comparable(value: &Tree) -> String {
     let mut text = String::new();
-    value.print(Numbers::Comparable, true, &mut text);
+    let sort_keys = true;
+    value.print(Numbers::Comparable, sort_keys, &mut text);
     text
 }

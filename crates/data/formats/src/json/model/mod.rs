@@ -35,6 +35,7 @@ impl Model {
         &self.shapes[id]
     }
 
+    /// Whether the subschema has a `default`, or any that its chain of `$ref` leads to.
     pub fn has_default(&self, mut id: Id) -> bool {
         while let (Shape::Ref(target), false) = (&self.shapes[id], self.defaults.contains(&id)) {
             id = *target;

@@ -29,6 +29,7 @@ pub(crate) struct Translated {
 }
 
 impl Translated {
+    /// An assertion, which consumes nothing. Its size is estimated as one lookaround for each parenthesis.
     fn assertion(text: &str) -> Self {
         Self { text: text.to_owned(), bytes: text.matches('(').count() * LOOKAROUND_BYTES, consumes: false }
     }
@@ -45,6 +46,7 @@ type Parsed<T> = Result<T, &'static str>;
 
 /// A pattern that only the engine understands, such as one with `(?x)`, is returned unchanged.
 pub(crate) fn translate(pattern: &str) -> Parsed<Translated> {
+    // A pass takes the groups that are known in advance, and returns those that it has found.
     let run = |all_groups| {
         let mut parser = Parser { rest: pattern, all_groups, ..Parser::default() };
         let translated = parser.disjunction(0)?;
@@ -55,6 +57,7 @@ pub(crate) fn translate(pattern: &str) -> Parsed<Translated> {
         .and_then(|(first, groups)| if groups.count == 0 { Ok(first) } else { Ok(run(groups)?.0) })
     {
         Err(_) if fancy_regex::Expr::parse_tree(pattern).is_ok() => {
+            // Its size is unknown, so it counts as the largest that the engine accepts.
             Ok(Translated { text: pattern.to_owned(), bytes: MAX_COMPILED_BYTES, consumes: true })
         }
         other => other,
@@ -71,6 +74,7 @@ struct Groups<'a> {
 #[derive(Default)]
 struct Parser<'a> {
     rest: &'a str,
+    /// The groups of the whole pattern. It is empty in the first pass.
     all_groups: Groups<'a>,
     /// The groups so far, and those of them that have not ended.
     groups: Groups<'a>,
@@ -80,6 +84,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Consumes `prefix` if it is next, and returns whether it was.
     fn take(&mut self, prefix: &str) -> bool {
         self.rest.strip_prefix(prefix).inspect(|rest| self.rest = rest).is_some()
     }
@@ -103,6 +108,8 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Consumes `open`, at least one accepted character, and `close`. Returns the text between them, or consumes
+    /// nothing.
     fn enclosed(&mut self, open: &str, accepts: fn(char) -> bool, close: &str) -> Option<&'a str> {
         self.attempt(|parser| {
             parser.take(open).then(|| parser.take_while(accepts)).filter(|text| !text.is_empty() && parser.take(close))
@@ -113,8 +120,10 @@ impl<'a> Parser<'a> {
         self.enclosed(open, |c| c.is_alphanumeric() || matches!(c, '_' | '$'), ">")
     }
 
+    /// Translates alternatives up to a closing parenthesis or the end. `depth` is the number of enclosing groups.
     fn disjunction(&mut self, depth: usize) -> Parsed<Translated> {
         let mut out = Translated::default();
+        // Whether the current alternative has no atom yet.
         let mut is_start = true;
         while !self.rest.is_empty() && !self.rest.starts_with(')') {
             if self.take("|") {
@@ -131,11 +140,16 @@ impl<'a> Parser<'a> {
         Ok(out)
     }
 
+    /// Consumes an anchor, a word boundary or flags such as `(?i)`, and returns the translation. `None` if none is
+    /// next.
     fn assertion(&mut self, is_start: bool) -> Option<String> {
+        // Java's `\A`, `\z` and `\Z` count only at the ends of an alternative. Elsewhere they are letters, as in
+        // ECMA-262. This tests whether the alternative ends after an escape of two bytes.
         let is_end = matches!(self.rest.as_bytes().get(2), None | Some(b'|' | b')'));
         Some(match () {
             () if self.take("^") => "^".to_owned(),
             () if self.take("$") => "$".to_owned(),
+            // The engine's own `\b` uses Unicode letters, but ECMA-262's word characters are ASCII.
             () if self.take(r"\b") => format!("(?:(?<={WORD})(?!{WORD})|(?<!{WORD})(?={WORD}))"),
             () if self.take(r"\B") => format!("(?:(?<={WORD})(?={WORD})|(?<!{WORD})(?!{WORD}))"),
             () if is_start && self.take(r"\A") => r"\A".to_owned(),
@@ -145,8 +159,10 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Consumes flags such as `(?i-s`, followed by `close`: `)` for the rest of the group, or `:` for a new group.
     fn flags(&mut self, close: &str) -> Option<String> {
         let flags = self.enclosed("(?", |c| "imsu-".contains(c), close)?;
+        // The dot is translated to a class, so this parser must track the flag `s`. A hyphen before it turns it off.
         if let Some((before, _)) = flags.split_once('s') {
             self.is_dot_all = !before.contains('-');
         }
@@ -164,6 +180,7 @@ impl<'a> Parser<'a> {
         if let Some(number) = self.attempt(Self::backreference) {
             // A reference to a group that has not matched matches the empty string.
             let consumes = number <= self.groups.count && !self.open_groups.contains(&number);
+            // The engine's conditional `(?(1)\1|)` gives that behaviour. A later or an open group cannot have matched.
             let text = if consumes { format!(r"(?:(?({number})\{number}|))") } else { String::new() };
             return Ok(Translated { text, bytes: LOOKAROUND_BYTES, consumes });
         }
@@ -178,6 +195,7 @@ impl<'a> Parser<'a> {
         Ok(self.set()?.translate())
     }
 
+    /// Consumes `\Q…\E` and returns the text within. `None` unless `\E` comes before the next `\Q`.
     fn quoted(&mut self) -> Option<&'a str> {
         let rest = self.rest.strip_prefix(r"\Q")?;
         let (quoted, _) = rest.split(r"\Q").next()?.split_once(r"\E")?;
@@ -185,6 +203,8 @@ impl<'a> Parser<'a> {
         Some(quoted)
     }
 
+    /// Consumes `\k<name>` or a numbered reference, and returns the group's number. `None` if there is no such group,
+    /// and the escape then stands for characters.
     fn backreference(&mut self) -> Option<usize> {
         if let Some(name) = self.group_name(r"\k<") {
             return self.all_groups.by_name.get(name).copied();
@@ -193,6 +213,7 @@ impl<'a> Parser<'a> {
         digits.parse().ok().filter(|number| *number <= self.all_groups.count)
     }
 
+    /// Translates a group from its opening parenthesis to its closing one.
     fn group(&mut self, depth: usize) -> Parsed<Translated> {
         if depth > MAX_NESTING {
             return Err("the groups nest too deeply");
@@ -200,6 +221,7 @@ impl<'a> Parser<'a> {
         let was_dot_all = self.is_dot_all;
         let open_groups = self.open_groups.len();
         let known = ["(?:", "(?>", "(?=", "(?!", "(?<=", "(?<!"].into_iter().find(|open| self.take(open));
+        // Any other group captures. Its name is dropped, because references are translated to numbers.
         let open = known.map(str::to_owned).or_else(|| self.flags(":")).unwrap_or_else(|| {
             self.groups.count += 1;
             self.open_groups.push(self.groups.count);
@@ -209,9 +231,12 @@ impl<'a> Parser<'a> {
             }
             "(".to_owned()
         });
+
         let inner = self.disjunction(depth)?;
+        // Flags that were set within the group end with it.
         self.is_dot_all = was_dot_all;
         self.open_groups.truncate(open_groups);
+
         let is_lookaround = open.ends_with(['=', '!']);
         let bytes = inner.bytes.saturating_add(if is_lookaround { LOOKAROUND_BYTES } else { 0 });
         let group =
@@ -220,6 +245,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The minimum and the maximum number of repetitions.
+    /// The maximum is `None` if there is no limit.
     fn quantifier(&mut self) -> Option<(u32, Option<u32>)> {
         let number =
             |parser: &mut Self| Some(parser.enclosed("", |c| c.is_ascii_digit(), "")?.parse().unwrap_or(u32::MAX));
@@ -236,21 +262,26 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Applies the next quantifier, if there is one, to `atom`.
     fn quantified(&mut self, mut atom: Translated) -> Parsed<Translated> {
         let Some((min, max)) = self.attempt(Self::quantifier) else { return Ok(atom) };
+        // The suffix `?` makes the quantifier lazy, and `+` makes it possessive.
         let mode = ["?", "+"].into_iter().find(|mode| self.take(mode)).unwrap_or_default();
         if max.is_some_and(|max| max < min) {
             return Err("the numbers of a quantifier are out of order");
         }
         if !atom.consumes || max == Some(0) {
             // The engine rejects a repeated assertion. One that is skipped stays for the numbers of its groups.
+            // `(?!)` never matches, so the empty alternative is always taken.
             let text = if min == 0 { format!("(?:(?!){}|)", atom.text) } else { atom.text };
             return Ok(Translated { text, consumes: false, ..atom });
         }
+
         let copies = max.unwrap_or(min).max(1) as usize;
         match atom.bytes.saturating_mul(copies) {
             bytes if bytes <= MAX_UNROLLED_BYTES || copies == 1 => atom.bytes = bytes,
             // An assertion that always holds selects the backtracking engine.
+            // That engine counts repetitions instead of copying the atom, so the size stays the same.
             _ => atom.text = format!("(?:{}(?!(?!)))", atom.text),
         }
         atom.text += &format!("{{{min},{}}}{mode}", max.map(|max| max.to_string()).unwrap_or_default());
