@@ -211,8 +211,8 @@ impl<'a> Rewriter<'a> {
             _ if is_item && matches!(first, "reserved" | "import") => format!("'{}'", self.hide(plain_string(token)?)),
             // The parser accepts options after a range, but not after a single number.
             ("extensions" | ",", _, "[") if first == "extensions" => format!("{token} to {token}"),
-            // The parser takes only a number after a minus sign. This one overflows to infinity, and NaN loses its
-            // sign.
+            // In an option, the parser rejects a word after a minus sign. So `-inf` becomes a number that overflows to
+            // infinity, and `-nan` loses its sign.
             ("-", "inf", _) => "1e999".to_owned(),
             ("=", "-", "nan") => " ".to_owned(),
             // An integer beyond 64 bits is valid as a float. A leading 0 would make it octal.
