@@ -32,6 +32,7 @@ impl Server {
     /// The servers of a configuration.
     pub(super) async fn all(context: &ConnectorContext) -> Result<Vec<Server>, ConfigError> {
         let config = &context.config;
+        // `certificate` stays `None`, because the key store holds the client's certificate chain as well as its key.
         let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
         let files = TlsFiles {
             roots: file("mqtt.ssl.trust.store.path"),
@@ -51,6 +52,7 @@ impl Server {
                 }
                 _ => return Err(invalid()),
             };
+            // A URL has brackets around an IPv6 address, which a socket address must not have.
             let host = url.host_str().ok_or_else(invalid)?.trim_matches(['[', ']']).to_owned();
             servers.push(Server { host, port: url.port().unwrap_or(default_port), tls });
         }
@@ -78,7 +80,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the first server that accepts. A trial has a session of its own, which ends with it.
+    /// Connects to the first server that accepts. A trial is a task that only shows sample records. It has a session of
+    /// its own, which ends with it, so that it takes no messages from the real task.
     pub(super) async fn open(context: &ConnectorContext, is_trial: bool) -> Result<Connection> {
         let timeout = Duration::from_secs(context.config.count("mqtt.connect.timeout.seconds") as u64);
         let mut failures = Vec::new();
@@ -92,6 +95,8 @@ impl Connection {
         Err(Error::failed(format!("cannot connect to an MQTT server: {}", failures.join("; "))))
     }
 
+    /// Connects to one server, waits for its CONNACK, and sends the subscription.
+    /// It does not wait for the SUBACK, which `receive` checks.
     async fn subscribe(server: &Server, context: &ConnectorContext, is_trial: bool) -> Result<Connection> {
         let config = &context.config;
         let id = client_id(context);
@@ -128,11 +133,13 @@ impl Connection {
         let qos = if config.integer("mqtt.qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
         let paths = config.list("mqtt.topics").into_iter().map(|path| if is_trial { unshared(path) } else { path });
         let filters = paths.map(|path| SubscribeFilter::new(path.to_owned(), qos));
+        // SUBSCRIBE is the only packet for which this client chooses an id, so the packet id `pkid` is constant.
         connection.send([Packet::Subscribe(Subscribe { pkid: 1, filters: filters.collect() })]).await?;
         Ok(connection)
     }
 
     /// Waits for messages. It returns none after `interrupted`.
+    /// `interrupted` completes when the worker wants the poll to return. While it waits, it sends the keep-alive pings.
     pub(super) async fn receive(&mut self, interrupted: impl Future<Output = ()>) -> Result<Vec<Publish>> {
         let mut messages = Vec::new();
         let mut interrupted = std::pin::pin!(interrupted);
@@ -148,12 +155,14 @@ impl Connection {
                             "the MQTT server rejects a filter of `mqtt.topics`; check the user's rights",
                         ));
                     }
+                    // A ping response or a successful SUBACK needs no action.
                     _ => {}
                 }
             }
             if !messages.is_empty() {
                 return Ok(messages);
             }
+
             let next_ping = self.next_ping;
             tokio::select! {
                 read = self.read() => read?,
@@ -172,6 +181,7 @@ impl Connection {
         let _ = self.send([Packet::Disconnect]).await;
     }
 
+    /// Sends a keep-alive ping. It fails if the server has sent nothing since the previous one.
     async fn ping(&mut self) -> Result<()> {
         if std::mem::replace(&mut self.is_silent, true) {
             return Err(Error::failed("the MQTT server does not respond to pings"));
@@ -180,6 +190,7 @@ impl Connection {
         self.send([Packet::PingReq]).await
     }
 
+    /// Takes the next packet from the bytes that have been read. Returns `None` if they hold no complete packet.
     fn buffered(&mut self) -> Result<Option<Packet>> {
         match Packet::read(&mut self.input, MAX_PACKET_BYTES) {
             Ok(packet) => Ok(Some(packet)),
@@ -192,6 +203,7 @@ impl Connection {
         }
     }
 
+    /// Appends the next bytes from the socket to `input`. Any bytes count as the response to a ping.
     async fn read(&mut self) -> Result<()> {
         self.input.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.input).await.map_err(lost)? {
@@ -217,6 +229,7 @@ pub(super) fn client_id(context: &ConnectorContext) -> String {
 
 /// The filter of a shared subscription. A trial that joined the group would take messages from its other members.
 fn unshared(path: &str) -> &str {
+    // A shared subscription is `$share/GROUP/FILTER` or `$queue/FILTER`.
     let shared = path.strip_prefix("$share/").and_then(|rest| Some(rest.split_once('/')?.1));
     shared.or(path.strip_prefix("$queue/")).unwrap_or(path)
 }

@@ -24,6 +24,8 @@ impl Connector for MqttSource {
         let text = |name, doc| Key::new(name, KeyType::String, doc);
         let secret = |name, doc| Key::new(name, KeyType::Password, doc);
         let number = |name, doc, range, default| Key::new(name, KeyType::Int, doc).within(range).default(default);
+        // Under Confluent's class name, the two keys with `default_under` have no default, so that `start` can warn if
+        // they are unset.
         let keys = vec![
             Key::new("mqtt.server.uri", KeyType::List, "Servers such as `tcp://host:1883` or `ssl://host:8883`.")
                 .required(),
@@ -80,8 +82,12 @@ impl Connector for MqttSource {
                 config.warnings().warn(key, message);
             }
         }
+
+        // The MQTT server keeps the position, so the source offset of this partition only records that a session
+        // exists.
         let session =
             SourcePartition::from_iter([("client.id".to_owned(), connection::client_id(&context.connector).into())]);
+        // A trial only shows sample records, and uses a temporary session.
         let is_persistent = !context.is_trial && !config.flag("mqtt.clean.session.enabled");
         // Read before the connection, which creates the session.
         let had_session = is_persistent && context.host.offset(&session).await?.is_some();
@@ -89,8 +95,11 @@ impl Connector for MqttSource {
         if had_session && !connection.is_resumed {
             let message = "the MQTT server has lost the session, so messages from while the task was down are missing; \
                 make the server keep its sessions across restarts";
+            // The worker shows this warning until a user dismisses it. `None` means that no snapshot can repair the
+            // loss.
             config.warnings().copy_differs("mqtt.client.id (session)", None, message);
         }
+
         Ok(Task::Source(Box::new(Subscription {
             connection,
             new_session: (is_persistent && !had_session).then_some(session),
@@ -109,6 +118,7 @@ struct Subscription {
     /// The first batch gives it an offset, from which later tasks know that the server must have the session.
     new_session: Option<SourcePartition>,
     topic: Text,
+    /// The schemas for text, bytes, a number and a flag, in this order.
     schemas: [Schema; 4],
     /// The packet ids of each batch that is not delivered yet.
     unacknowledged: VecDeque<Vec<u16>>,
@@ -138,9 +148,13 @@ impl SourceTask for Subscription {
             let exists = SourceOffset::from_iter([("session".to_owned(), true.into())]);
             return Ok(SourceBatch { offsets: vec![(session, Some(exists))], ..SourceBatch::default() });
         }
+
         let messages = self.connection.receive(self.host.interrupted()).await?;
+        // A message with QoS 0 needs no acknowledgement.
         let ids: Vec<u16> =
             messages.iter().filter(|message| message.qos != QoS::AtMostOnce).map(|message| message.pkid).collect();
+        // A ticket makes the worker call `delivered` when Kafka has the batch. Batches are delivered in order, so its
+        // number does not matter.
         let ticket = (!ids.is_empty()).then_some(0);
         self.unacknowledged.extend(ticket.map(|_| ids));
         let records = messages.into_iter().map(|message| self.record(message)).collect();

@@ -16,9 +16,11 @@ pub(super) struct InterruptedRun {
 }
 
 impl InterruptedRun {
+    /// Keeps the running query in a background task, which stops it unless it is taken back within `MAX_INTERRUPTION`.
     pub(super) fn new(run: Run) -> InterruptedRun {
         let (wanted, is_wanted) = oneshot::channel();
         let holder = tokio::spawn(async move {
+            // Nothing is ever sent. Dropping `wanted` completes the receiver, which ends the wait before the timeout.
             if tokio::time::timeout(MAX_INTERRUPTION, is_wanted).await.is_ok() {
                 return Some(run);
             }

@@ -1,6 +1,7 @@
 //! The source `sql-query`: runs a standing query over topics of the worker's cluster, and writes its rows to a topic.
 //!
 //! Each step's rows and offsets are one batch, so with exactly-once delivery they share a transaction.
+//! A standing query runs repeatedly: once after each step of `every.ms`, over the records of the last `window.ms`.
 
 mod interrupted;
 mod offsets;
@@ -24,6 +25,7 @@ pub(crate) struct SqlQuery;
 impl Connector for SqlQuery {
     fn description(&self) -> Description {
         // A worker calls this when it registers its plug-ins, before a SQLite connector can open a database.
+        // The call must precede that, or all queries would share one heap limit of SQLite.
         topic_sql::prepare_heap_limits();
 
         let millis =
@@ -103,10 +105,13 @@ impl Connector for SqlQuery {
     }
 }
 
+/// Reads from the configuration when the query runs, and where it starts if it has no stored position.
 fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
+    // The key is required, and `check` below rejects the fallback of 0.
     let every_ms = config.integer("every.ms").unwrap_or(0);
     let invalid =
         || ConfigError::new("from", "expected earliest, a time such as 2026-01-31T12:00:00Z or an age such as 15m");
+    // For the query engine, `None` means now, and 0 the time of the topics' first record.
     let from_ms = match config.text("from") {
         "" => None,
         "earliest" => Some(0),
@@ -119,17 +124,21 @@ fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
     Ok(schedule)
 }
 
+/// The Schema Registry client, or `None` if neither the connector nor the worker configures a registry.
 fn registry(context: &ConnectorContext) -> Result<Option<Client>, ConfigError> {
     let inherited = context.files.inherited_registry_keys(context.config.properties());
     if context.config.text(REGISTRY_URL).is_empty() && inherited.is_empty() {
         return Ok(None);
     }
+
     let mut keys = context.config.properties().clone();
+    // `resolve` rejects a file that the worker does not allow connectors to use.
     for (key, path) in
         keys.iter_mut().filter(|(key, _)| key.starts_with("schema.registry.") && key.ends_with(".location"))
     {
         *path = context.files.resolve(key, path)?.to_string_lossy().into_owned();
     }
+    // The worker's own keys replace the connector's. They are added last, because `resolve` would reject their files.
     keys.extend(inherited);
     let options = ClientOptions::from_properties(keys.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     options.and_then(Client::new).map(Some).map_err(|error| ConfigError::new(REGISTRY_URL, error))

@@ -21,10 +21,12 @@ const VERSION: i64 = 1;
 const FIRING: &str = "firing";
 const HORIZONS: &str = "/horizons";
 
+/// The only source partition of a query.
 pub(super) fn partition() -> SourcePartition {
     SourcePartition::from_iter([("query".to_owned(), "position".into())])
 }
 
+/// Encodes a position in the format that the module's documentation shows.
 pub(super) fn write(position: &Position) -> SourceOffset {
     let times = [("version", VERSION), ("end_ms", position.end_ms), ("window_ms", position.window_ms)];
     let mut offset: SourceOffset = times.into_iter().map(|(key, number)| (key.to_owned(), number.into())).collect();
@@ -34,6 +36,7 @@ pub(super) fn write(position: &Position) -> SourceOffset {
     }
 
     for (table, topic) in &position.topics {
+        // The fields that the query uses are stored, because the sample of records after a restart may lack a rare one.
         let fields: Vec<Value> = topic.fields.iter().map(|(name, kind)| json!([name, kind.name()])).collect();
         offset.insert(format!("{table}/id"), topic.id.clone().into());
         offset.insert(format!("{table}/fields"), Value::from(fields).to_string().into());
@@ -51,7 +54,9 @@ pub(super) fn write(position: &Position) -> SourceOffset {
     offset
 }
 
+/// Decodes a stored offset, or one that a user wants to store.
 pub(super) fn read(offset: &SourceOffset) -> Result<Position> {
+    // The upper limit keeps sums and differences of times from overflowing.
     let end_ms = offset.get("end_ms").and_then(Value::as_i64).filter(|end_ms| (0..i64::MAX / 2).contains(end_ms));
     let missing = || Error::data("the offset needs `end_ms`, the end of the last step in milliseconds since 1970");
     let mut position = Position { end_ms: end_ms.ok_or_else(missing)?, ..Position::default() };
@@ -63,14 +68,17 @@ pub(super) fn read(offset: &SourceOffset) -> Result<Position> {
     Ok(position)
 }
 
+/// Adds one entry of an offset to `position`. Returns `None` if the entry is invalid.
 fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
     if key == FIRING {
         let hashes = value.as_str()?.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
         position.firing = hashes.collect::<Option<_>>()?;
         return Some(());
     }
+
     let Some((table, member)) = key.split_once('/') else {
         match (key, value.as_i64()?) {
+            // `read` has already taken `end_ms`. Any other version than `VERSION` is invalid.
             ("version", VERSION) | ("end_ms", _) => {}
             ("window_ms", window_ms) => position.window_ms = window_ms,
             _ => return None,
@@ -91,22 +99,26 @@ fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
             let partition = member.strip_suffix(HORIZONS)?.parse().ok()?;
             topic.partitions.get_mut(&partition)?.horizons = horizons(text)?;
         }
+        // Any other member is a partition's number.
         partition => _ = topic.partitions.insert(partition.parse().ok()?, window(text, position.end_ms)?),
     }
     Some(())
 }
 
+/// Parses two numbers that are not negative, and small enough that their sum cannot overflow.
 fn pair(text: &str, separator: char) -> Option<(i64, i64)> {
     let (first, second) = text.split_once(separator)?;
     let number = |text: &str| text.parse::<i64>().ok().filter(|number| (0..i64::MAX / 2).contains(number));
     number(first).zip(number(second))
 }
 
+/// Parses words of the form `TIME@OFFSET`. Both the times and the offsets must ascend.
 fn horizons(text: &str) -> Option<Vec<(i64, i64)>> {
     let horizons: Vec<_> = text.split(' ').map(|word| pair(word, '@')).collect::<Option<_>>()?;
     horizons.is_sorted_by(|earlier, later| earlier.0 <= later.0 && earlier.1 <= later.1).then_some(horizons)
 }
 
+/// Parses a partition's entry, such as `120-140 2000@120`. The ages of its steps count back from `end_ms`.
 fn window(text: &str, end_ms: i64) -> Option<Window> {
     let mut words = text.split(' ');
     let (start, end) = pair(words.next()?, '-').filter(|(start, end)| start <= end)?;

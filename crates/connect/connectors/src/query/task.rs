@@ -1,4 +1,7 @@
 //! Collects the rows of each step into a batch.
+//!
+//! A step is a period of `every.ms`, after which the query's statement runs. A `Run` is the running query, which
+//! reports the rows of one step after another as events. A position says where the query resumes after a step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -53,11 +56,11 @@ pub(super) struct QueryTask {
     /// When the run last reported a position.
     reported_at: Instant,
     ticks: Interval,
-    /// The delay after the previous step.
+    /// The delay after the previous step. With `i64::MAX`, the next delay counts as catching up.
     behind_ms: i64,
     /// The delay that the warning names, or 0.
     warned_behind_ms: i64,
-    /// Raises a condition while the delay is long.
+    /// Raises a condition, which is a problem that the cluster's health report shows, while the delay is long.
     keeping_up: Retrying,
     /// The warnings that say what the run waits for, by key.
     waits: BTreeMap<String, String>,
@@ -68,6 +71,7 @@ pub(super) struct QueryTask {
 }
 
 impl QueryTask {
+    /// Loads the stored position. The query itself starts at the first poll.
     pub(super) async fn start(context: TaskContext) -> Result<QueryTask> {
         let config = &context.connector.config;
         let mut schedule = super::schedule(config)?;
@@ -86,6 +90,7 @@ impl QueryTask {
             ..Options::default()
         };
         // A new query may take long to find its first position.
+        // Its first step is therefore due by the current time, so that the worker's metrics show that delay too.
         let end_ms = schedule.position.as_ref().map_or_else(|| clock().now_ms(), |position| position.end_ms);
         let due_ms = Some(schedule.next_due_ms(end_ms));
         context.host.set_due_ms(due_ms);
@@ -118,16 +123,20 @@ impl QueryTask {
         })
     }
 
+    /// Starts the query at the position of the last batch, and discards the rows of an unfinished step.
     fn start_run(&mut self) -> Result<Run> {
         self.end_waits();
         self.rows.clear();
         self.row_bytes = 0;
+        // Masks hide columns from a caller. This query sees all columns.
         let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
         let task = Task::Standing(self.text.clone(), self.schedule.clone());
         // At a low priority, a busy host would delay alerts and make a run exceed its time limit.
-        Run::start(cluster, self.options.clone(), task, false).map_err(|error| explain(error, &self.schedule))
+        let is_background = false;
+        Run::start(cluster, self.options.clone(), task, is_background).map_err(|error| explain(error, &self.schedule))
     }
 
+    /// Takes the current run. Returns `None` if there is none, or if a long interruption has stopped it.
     async fn take_run(&mut self) -> Option<Run> {
         match self.interrupted_run.take() {
             Some(interrupted) => interrupted.take().await,
@@ -135,14 +144,15 @@ impl QueryTask {
         }
     }
 
-    /// The status outlives a run and a task, and the next run reports only the waits that it finds itself.
+    /// Withdraws the warnings that say what the run waits for. The task's status outlives a run and a task, and the
+    /// next run reports only the waits that it finds itself.
     fn end_waits(&mut self) {
         for key in std::mem::take(&mut self.waits).into_keys() {
             self.warnings.withdraw(&key);
         }
     }
 
-    /// Returns a batch at the end of a step.
+    /// Handles one event of the run. Returns a batch at the end of a step, and otherwise `None`.
     fn take(&mut self, event: Event) -> Result<Option<SourceBatch>> {
         match event {
             Event::Table { topic, .. } if *topic == *self.topic => {
@@ -171,6 +181,7 @@ impl QueryTask {
                 self.warnings.withdraw(&key);
                 self.waits.remove(&key);
             }
+            // The run has skipped `count` records with unreadable values, which the worker counts and logs.
             Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
             Event::Step(step) => return self.batch(step).map(Some),
             Event::Progress { .. } | Event::StepStart(_) | Event::Masked { .. } => {}
@@ -178,9 +189,12 @@ impl QueryTask {
         Ok(None)
     }
 
+    /// Turns the rows of a finished step into a batch with the step's position, and updates the task's status.
     fn batch(&mut self, step: Step) -> Result<SourceBatch> {
         let mut records = Vec::new();
         for values in self.rows.drain(..) {
+            // `Output` is a row as a key, a timestamp and a JSON value. Without `typed.json`, the row keeps the types
+            // that older connectors write.
             let output = if self.options.has_untyped_json {
                 Output::of(&self.columns, &values, step.position.end_ms)
             } else {
@@ -195,10 +209,13 @@ impl QueryTask {
         self.row_bytes = 0;
 
         self.host.set_detail("last_step", record_filter::time::format(step.position.end_ms).into());
+        // A step without a window has only moved the position, so its delay counts only if it is held back, which means
+        // that it waits for an open transaction.
         let is_on_schedule = step.window_ms.is_some() || step.is_held_back;
         // A query that waits for a topic's first record is not too slow.
         self.due_ms = (!step.lacks_input).then(|| self.schedule.next_due_ms(step.position.end_ms));
         self.reported_at = Instant::now();
+        // A step has ended, so the query no longer waits for an offline partition.
         self.set_offline_input(None);
         self.host.set_due_ms(self.due_ms);
         self.host.set_detail("behind_ms", step.behind_ms.into());
@@ -217,18 +234,22 @@ impl QueryTask {
         let behind_ms = (clock().now_ms() - due_ms).max(0);
         self.host.set_detail("behind_ms", behind_ms.into());
         let is_late = u128::from(behind_ms.unsigned_abs()) >= OFFLINE_CHECK_INTERVAL.as_millis();
+        // Each check is a metadata request, so it waits for an interval after both the last step and the last check.
         if is_late && self.reported_at.max(self.inputs_checked_at).elapsed() >= OFFLINE_CHECK_INTERVAL {
             self.check_inputs().await;
         }
 
         // Within a step the delay always grows, also in a query that catches up.
+        // So it is reported only when no step has ended for a long time.
         let is_stuck = self.reported_at.elapsed() >= Duration::from_millis(self.delay_limit_ms().unsigned_abs());
         if is_stuck && !self.has_offline_input {
-            self.report_delay(behind_ms, false);
+            let is_held_back = false;
+            self.report_delay(behind_ms, is_held_back);
         }
     }
 
     /// The run waits for an offline partition without an error, which would look like a slow query.
+    /// So this looks for a partition without a leader in the query's topics, and reports it to the worker.
     async fn check_inputs(&mut self) {
         let described = self.admin.within(OFFLINE_CHECK_TIMEOUT).describe_topics(self.inputs.clone()).await;
         self.inputs_checked_at = Instant::now();
@@ -241,6 +262,7 @@ impl QueryTask {
         }
     }
 
+    /// Reports the topic whose offline partition blocks the query, or with `None` that the outage has ended.
     fn set_offline_input(&mut self, topic: Option<&str>) {
         if topic.is_none() && !self.has_offline_input {
             return;
@@ -260,9 +282,12 @@ impl QueryTask {
         BEHIND_MS.max(2 * self.schedule.every_ms)
     }
 
+    /// Raises or clears the condition and the warning for a query that is `behind_ms` late. `is_held_back` says that
+    /// the step waits for an open transaction, so the query itself is not too slow.
     fn report_delay(&mut self, behind_ms: i64, is_held_back: bool) {
         // A query that starts in the past and catches up needs no warning.
         let is_catching_up = behind_ms < std::mem::replace(&mut self.behind_ms, behind_ms);
+        // The condition names what the run waits for if that is known, and otherwise says that the query is behind.
         let limit_ms = self.delay_limit_ms();
         if behind_ms < limit_ms {
             self.keeping_up.succeeded();
@@ -278,6 +303,7 @@ impl QueryTask {
         } else if !is_catching_up && behind_ms >= limit_ms.max(2 * self.warned_behind_ms) {
             // A delay that has doubled replaces the warning.
             let advice = "if that lasts, give the worker more CPU, raise `every.ms` or lower `window.ms`";
+            // A key keeps its first warning, so the old one must be withdrawn first.
             self.warnings.withdraw(BEHIND_KEY);
             self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", behind_ms / 1_000));
             self.warned_behind_ms = behind_ms;
@@ -312,6 +338,8 @@ impl SourceTask for QueryTask {
         let batch = loop {
             let event = tokio::select! {
                 event = run.next() => event,
+                // The worker wants the poll to return. The run continues for a few seconds, in case another poll
+                // follows.
                 () = self.host.interrupted() => {
                     self.interrupted_run = Some(InterruptedRun::new(run));
                     return Ok(SourceBatch::default());
@@ -325,6 +353,7 @@ impl SourceTask for QueryTask {
                 Err(error) if error.lacks_acl() => return Err(explain_denial(error, &self.admin).await),
                 event => event.map_err(|error| explain(error, &self.schedule))?,
             };
+            // A standing query never ends by itself, so the end of its events is an error.
             if let Some(batch) = self.take(event.ok_or_else(|| Error::failed("the query has ended"))?)? {
                 break batch;
             }
@@ -353,6 +382,7 @@ async fn explain_denial(error: topic_sql::Error, admin: &Admin) -> Error {
 }
 
 /// Decides whether the worker tries again, and adds the keys that help.
+/// A retriable error repeats the poll, a failed one restarts the task, and a fatal one stops it until a user acts.
 fn explain(error: topic_sql::Error, schedule: &Schedule) -> Error {
     match error.kind {
         _ if error.lacks_registry() => Error::fatal(format!("{error}; set `{}`", super::REGISTRY_URL)),
@@ -360,6 +390,7 @@ fn explain(error: topic_sql::Error, schedule: &Schedule) -> Error {
             "{error}; set the connector's `basic.auth.user.info` or `bearer.auth.token` for a user that may read \
              the schemas"
         )),
+        // A table `TOPIC@latest` holds the latest value of each key.
         _ if error.is_latest_too_large() => Error::fatal(format!(
             "{error}; such a table has all keys, whatever the window is. Use a topic with fewer keys or smaller \
              values, or a table of Streams"
@@ -372,9 +403,11 @@ fn explain(error: topic_sql::Error, schedule: &Schedule) -> Error {
              To set them, repeat `vltava sql --into` with --replace, and --text or --skip-errors; the query then \
              continues at this step"
         )),
+        // Records that the query still needs have been deleted from the topic.
         ErrorKind::Deleted => {
             let Some(position) = &schedule.position else { return Error::failed(error) };
             // A reset would skip or repeat the records of the other partitions.
+            // The suggested offset has only `end_ms`, so the query continues at that time.
             let offset = serde_json::json!({"partition": offsets::partition(), "offset": {"end_ms": position.end_ms}});
             let file = serde_json::json!({"offsets": [offset]});
             Error::fatal(format!(

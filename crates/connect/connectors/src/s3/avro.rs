@@ -1,4 +1,6 @@
 //! The Avro schema of a file, and its rows. Files for Parquet buffer their rows in Avro's encoding too.
+//!
+//! A `Shape` is the type of a file's rows or of one of their fields. It comes from a Connect schema, or is inferred.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,7 +19,8 @@ use super::shape::{Kind, Shape};
 
 /// The Avro schema for rows of this shape.
 pub(super) fn schema(shape: &Shape) -> Result<Arc<AvroSchema>> {
-    match Parsed::parse_stored(SchemaType::Avro, &Names::default().schema(shape).to_string(), &[]) {
+    let no_references = &[];
+    match Parsed::parse_stored(SchemaType::Avro, &Names::default().schema(shape).to_string(), no_references) {
         Ok(Parsed::Avro(schema)) => Ok(schema),
         other => {
             Err(Error::data(other.err().map(|error| error.reason).unwrap_or_default()).context("the file's schema"))
@@ -33,11 +36,15 @@ pub(super) fn encode(
     value: &Value,
     out: &mut Vec<u8>,
 ) -> Result<()> {
+    // Fields are matched by position, and a null stays a null. Bytes always have their length, which Confluent's
+    // serializers omit if the whole schema is `bytes`.
     let mut options = Options::default();
     options.is_derived = true;
     options.ignores_defaults = true;
     options.prefixes_bytes = true;
     let writer = AvroWriter::new(avro, options);
+
+    // A value with the file's own schema usually needs no conversion. If it does, the partial output is discarded.
     if own.is_some() && writer.append(own, value, out).is_ok() {
         return Ok(());
     }
@@ -50,15 +57,18 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
     Ok(match (&shape.kind, value) {
         (_, Value::Null) => match shape.default.as_ref().filter(|default| !shape.optional && !default.is_null()) {
             Some(default) => {
+                // The task collects these notes of changed values, and turns them into warnings.
                 Loss::NullToDefault.note();
                 project(shape, default)?
             }
             None => Value::Null,
         },
         (Kind::Text | Kind::Unknown, _) if value.as_str().is_none() => {
+            // An empty struct loses nothing as the text `{}`.
             Loss::AsText.note_if(!matches!(value, Value::Struct(row) if row.values.is_empty()));
             let mut text = Vec::new();
-            write_json(None, value, true, &mut text)?;
+            let numeric_decimals = true;
+            write_json(None, value, numeric_decimals, &mut text)?;
             String::from_utf8(text).map_err(Error::data)?.into()
         }
         (Kind::List(item), Value::Array(items)) => {
@@ -70,9 +80,10 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
         }
         (Kind::Record { fields, .. }, Value::Struct(_) | Value::Map(_)) => {
             if let Value::Struct(row) = value {
-                let mut set = row.schema.fields().iter().zip(&row.values).filter(|(_, value)| !value.is_null());
-                Loss::DroppedField.note_if(set.any(|(own, _)| fields.iter().all(|(name, _)| *name != own.name)));
+                let mut present = row.schema.fields().iter().zip(&row.values).filter(|(_, value)| !value.is_null());
+                Loss::DroppedField.note_if(present.any(|(own, _)| fields.iter().all(|(name, _)| *name != own.name)));
             }
+            // The Avro writer takes a record without a schema as the array of its fields' values.
             let values = fields.iter().enumerate().map(|(position, (name, shape))| {
                 project(shape, field(value, position, name).or(shape.default.as_ref()).unwrap_or(&Value::Null))
             });
@@ -97,6 +108,7 @@ fn field<'a>(record: &'a Value, position: usize, name: &str) -> Option<&'a Value
 
 /// A container file. Its sync marker derives from `name`, so a replay gives the same bytes.
 pub(super) fn container(shape: &Shape, blocks: Vec<Block>, codec: Compression, name: &str) -> Result<Vec<Bytes>> {
+    // The marker's 16 bytes are four 32-bit hashes of the name, each with another digit before it.
     let marker = std::array::from_fn(|index| hash(&format!("{}{name}", index / 4)).to_le_bytes()[index % 4]);
     let header = container::header(&Names::default().schema(shape).to_string(), codec, &marker);
     let blocks = blocks.into_iter().map(|block| container::block(block.rows, block.bytes, codec, &marker));
@@ -105,23 +117,27 @@ pub(super) fn container(shape: &Shape, blocks: Vec<Block>, codec: Compression, n
 
 /// The records that a schema has defined so far. Avro allows one definition for each name.
 struct Names<'a> {
+    /// Each record type with its full name in the schema.
     defined: Vec<(&'a Kind, String)>,
     taken: HashSet<String>,
 }
 
 impl Default for Names<'_> {
     fn default() -> Self {
+        // No record may have the name of a primitive type.
         let primitives = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
         Names { defined: Vec::new(), taken: primitives.map(str::to_owned).into() }
     }
 }
 
 impl<'a> Names<'a> {
+    /// The Avro schema of a shape, as JSON.
     fn schema(&mut self, shape: &'a Shape) -> Json {
         let logical = |base, name| json!({"type": base, "logicalType": name});
         let schema = match &shape.kind {
             Kind::Boolean => json!("boolean"),
             Kind::Int(32) => json!("int"),
+            // Avro has no narrower integers, so a property keeps Connect's type.
             Kind::Int(bits) => json!({"type": "int", "connect.type": format!("int{bits}")}),
             Kind::Long => json!("long"),
             Kind::Float => json!("float"),
@@ -136,6 +152,7 @@ impl<'a> Names<'a> {
             Kind::Timestamp => logical("long", "timestamp-millis"),
             Kind::List(item) => json!({"type": "array", "items": self.schema(item)}),
             Kind::Map(key, value) if key.kind == Kind::Text => json!({"type": "map", "values": self.schema(value)}),
+            // An Avro map has only string keys. As in Confluent's converter, any other map becomes an array of entries.
             Kind::Map(key, value) => {
                 let name = unique("io.confluent.connect.avro.MapEntry".to_owned(), &mut self.taken);
                 let fields = [self.field("key", key), self.field("value", value)];
@@ -146,14 +163,17 @@ impl<'a> Names<'a> {
         if shape.optional { json!(["null", schema]) } else { schema }
     }
 
+    /// Defines a record type under a valid and unused name, or refers by name to an equal one that is already defined.
     fn record(&mut self, kind: &'a Kind, name: Option<&str>, fields: &'a [(Text, Shape)]) -> Json {
         // A name without a namespace would be looked up in that of the enclosing record.
+        // So only a name with a dot can serve as a reference, and other records are defined again.
         if let Some((_, name)) = self.defined.iter().find(|(known, name)| *known == kind && name.contains('.')) {
             return json!(name);
         }
         let parts = name.unwrap_or("io.confluent.connect.avro.ConnectDefault").split('.').map(identifier);
         let name = unique(parts.collect::<Vec<_>>().join("."), &mut self.taken);
         self.defined.push((kind, name.clone()));
+        // Different field names can become equal when their illegal characters are replaced.
         let mut taken = HashSet::new();
         let fields: Vec<Json> =
             fields.iter().map(|(name, shape)| self.field(&unique(identifier(name), &mut taken), shape)).collect();
@@ -163,6 +183,7 @@ impl<'a> Names<'a> {
     fn field(&mut self, name: &str, shape: &'a Shape) -> Json {
         let mut field = json!({"name": name, "type": self.schema(shape)});
         match &shape.default {
+            // A union's default must have the type of its first branch, which is null.
             _ if shape.optional => field["default"] = Json::Null,
             Some(Value::String(text)) => field["default"] = json!(&**text),
             Some(Value::Boolean(value)) => field["default"] = json!(value),
@@ -179,6 +200,7 @@ fn identifier(name: &str) -> String {
     prefix.chars().chain(name.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '_' })).collect()
 }
 
+/// Returns `name`, with a number from 2 on appended if it is taken, and adds the result to `taken`.
 fn unique(name: String, taken: &mut HashSet<String>) -> String {
     let mut candidate = name.clone();
     let mut number = 1;

@@ -1,4 +1,6 @@
 //! The memory budget that all tasks of a connector in this process share.
+//!
+//! A window holds the buffered records of one Kafka partition. Uploading it releases its memory.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +30,7 @@ pub(super) struct Account {
 }
 
 impl Account {
+    /// Opens an account with a number that is unique in this process. It appears in the ledger at its first report.
     pub(super) fn open(connector: &str, limit: usize) -> Account {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Account { connector: connector.to_owned(), number: NEXT.fetch_add(1, Ordering::Relaxed), limit }
@@ -35,6 +38,7 @@ impl Account {
 
     /// The bytes that a task may add between two reports.
     pub(super) fn report_interval(&self) -> usize {
+        // A report takes a global lock, so a task reports only after a small fraction of the limit.
         self.limit / 64
     }
 
@@ -48,6 +52,7 @@ impl Account {
         tasks.insert(self.number, usage);
         let total: usize = tasks.values().map(|task| task.total).sum();
         let has_largest = tasks.values().all(|task| task.largest <= usage.largest);
+        // A task without a window that it can upload cannot release anything.
         usage.largest > 0 && (total > self.limit || (has_largest && total > self.limit / 4 * 3))
     }
 }

@@ -159,8 +159,10 @@ fn rotation_keys() -> Vec<Key> {
     ]
 }
 
+/// An error for each key of `UNSUPPORTED` that has another value than the supported ones.
 pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
     let mut errors = crate::features::unsupported_keys(config, UNSUPPORTED);
+    // `ENHANCED_AVRO` changes only the typed formats, which are Avro and Parquet.
     if Settings::new(config).is_ok_and(|settings| !settings.outputs.iter().any(|(_, format)| format.is_typed())) {
         errors.retain(|error| error.key != ENHANCED_AVRO);
     }
@@ -169,12 +171,13 @@ pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
 
 /// The keys of formats and partitioners that the configuration does not use.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
-    let names = |key: &str, part: &str| config.text(key).to_lowercase().contains(part);
+    let mentions = |key: &str, part: &str| config.text(key).to_lowercase().contains(part);
     let has_keys = config.flag("store.kafka.keys");
     let has_headers = config.flag("store.kafka.headers");
     let formats = [("format.class", true), ("keys.format.class", has_keys), ("headers.format.class", has_headers)];
-    let writes = |format| formats.iter().any(|(key, is_used)| *is_used && names(key, format));
-    let is_time_based = names("partitioner.class", "time");
+    let writes = |format| formats.iter().any(|(key, is_used)| *is_used && mentions(key, format));
+    let is_time_based = mentions("partitioner.class", "time");
+    // Each rule has a key, whether that takes effect, and the key whose value decides this.
     let rules = [
         ("avro.codec", writes("avro"), "format.class"),
         ("parquet.codec", writes("parquet"), "format.class"),
@@ -184,11 +187,12 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
         ("s3.compression.type", writes("json") || writes("byte"), "format.class"),
         ("keys.format.class", has_keys, "store.kafka.keys"),
         ("headers.format.class", has_headers, "store.kafka.headers"),
-        ("partition.field.name", names("partitioner.class", "field"), "partitioner.class"),
+        ("partition.field.name", mentions("partitioner.class", "field"), "partitioner.class"),
         ("path.format", is_time_based, "partitioner.class"),
         ("partition.duration.ms", is_time_based, "partitioner.class"),
-        ("timestamp.field", names("timestamp.extractor", "field"), "timestamp.extractor"),
+        ("timestamp.field", mentions("timestamp.extractor", "field"), "timestamp.extractor"),
     ];
+
     let unused = rules.into_iter().filter(|(_, is_used, _)| !is_used);
     unused.map(|(key, _, cause)| ConfigError::new(key, format!("this key has no effect with this `{cause}`"))).collect()
 }
@@ -242,22 +246,28 @@ impl Settings {
         }
         if config.flag("store.kafka.headers") {
             let format = Format::new(config, "headers.format.class")?;
+            // The headers of a record are a list, which ByteArrayFormat cannot write.
             if matches!(format, Format::Bytes { .. }) {
                 return Err(ConfigError::new("headers.format.class", "use JsonFormat, AvroFormat or ParquetFormat"));
             }
             outputs.push((Content::Headers, format));
         }
+
         let tombstones = match config.text("behavior.on.null.values") {
             "ignore" => Tombstones::Skip,
+            // A tombstone has no value, so only the object with the keys can store it.
             "write" if config.flag("store.kafka.keys") => Tombstones::Write,
             "write" => return Err(ConfigError::new("behavior.on.null.values", "`write` needs store.kafka.keys=true")),
             _ => Tombstones::Reject,
         };
+        // A backward compatible schema can hold the records of older versions, and a forward compatible one those of
+        // newer versions.
         let compatibility = match config.text("schema.compatibility") {
             "BACKWARD" | "FULL" => Compatibility::Older,
             "FORWARD" => Compatibility::Newer,
             _ => Compatibility::None,
         };
+
         Ok(Settings {
             outputs,
             partitioner: Partitioner::new(config)?,
@@ -271,11 +281,13 @@ impl Settings {
 }
 
 impl Rotation {
+    /// Reads the limits at which buffered records are uploaded. A value of 0 or less turns a limit off.
     fn new(config: &Config) -> Rotation {
         let positive = |key| config.integer(key).filter(|number| *number > 0);
         let records = positive("flush.size");
         let bytes = positive("rotate.size.bytes");
         let interval_ms = positive("rotate.interval.ms");
+        // Without any limit, only the memory budget would cause an upload, so a default schedule applies.
         let fallback = records.or(bytes).or(interval_ms).is_none().then_some(DEFAULT_SCHEDULE_MS);
         Rotation { records, interval_ms, schedule_ms: positive("rotate.schedule.interval.ms").or(fallback), bytes }
     }
@@ -284,6 +296,7 @@ impl Rotation {
 /// The value of a key that becomes part of an object's last name.
 pub(super) fn name_part(config: &Config, key: &str) -> Result<String, ConfigError> {
     match config.text(key) {
+        // S3 limits the length of a name, and a `/` would start another directory.
         text if text.len() > 16 || text.contains(|letter: char| letter == '/' || letter.is_control()) => {
             Err(ConfigError::new(key, "use at most 16 characters, without `/` and control characters"))
         }

@@ -2,6 +2,7 @@
 //!
 //! Rows are encoded when they arrive, so that they take little memory and a bad record is found at once. Avro and
 //! Parquet rows without a schema are buffered as JSON, because their shape is known only when the file ends.
+//! A `Shape` is the type of a file's rows in the terms of Avro and Parquet.
 
 use std::io::Write;
 use std::sync::{Arc, OnceLock};
@@ -29,7 +30,9 @@ pub(super) enum Format {
 }
 
 impl Format {
+    /// Reads the format that `key` names, which is that of the values, the keys or the headers, with its options.
     pub(super) fn new(config: &Config, key: &str) -> Result<Format, ConfigError> {
+        // The level -1 fails the conversion to an unsigned number, and so selects gzip's default.
         let level = config.integer("s3.compression.level").and_then(|level| level.try_into().ok());
         let level = level.map(flate2::Compression::new).unwrap_or_default();
         let gzip = (config.text("s3.compression.type") == "gzip").then_some(level);
@@ -75,11 +78,13 @@ impl Format {
         }
     }
 
+    /// Whether its files have a schema, which all their rows must fit.
     pub(super) fn is_typed(&self) -> bool {
         matches!(self, Format::Avro(_) | Format::Parquet(_))
     }
 
     /// Writes the row of `data` in a file with this layout into the empty buffer `out`.
+    /// `layout` is `None` for data without a schema.
     pub(super) fn encode(&self, layout: Option<&Layout>, data: &Data, out: &mut Vec<u8>) -> Result<()> {
         match (self, layout) {
             (Format::Bytes { separator, .. }, _) => {
@@ -97,14 +102,18 @@ impl Format {
                 write_json(data.schema.as_ref(), &data.value, *numeric_decimals, out)?;
                 out.push(b'\n');
             }
+            // Only a key can be null here, because the value of a tombstone is never encoded.
             _ if data.value.is_null() => return Err(Error::data("Avro and Parquet files cannot contain a null key")),
             (_, Some(layout)) => {
                 let schema = layout.avro.get_or_init(|| avro::schema(&layout.shape)).as_ref().map_err(Error::clone)?;
+                // Data with another version of the schema has no `own` schema, and is projected to the file's shape.
                 let own = data.schema.as_ref().filter(|own| **own == layout.schema);
                 avro::encode(&layout.shape, schema, own, &data.value, out)?;
             }
+            // The row stays a line of JSON until the file ends and its shape has been inferred.
             (_, None) => {
-                write_json(None, &data.value, true, out)?;
+                let numeric_decimals = true;
+                write_json(None, &data.value, numeric_decimals, out)?;
                 out.push(b'\n');
             }
         }
@@ -115,6 +124,7 @@ impl Format {
 /// The separator, which may have the escapes of a JSON string.
 fn separator(config: &Config) -> Result<Vec<u8>, ConfigError> {
     let key = "format.bytearray.separator";
+    // The JSON parser expands the escapes. Quotes and control characters must be escaped to form a valid JSON string.
     let text = config.get(key).unwrap_or("\\n").replace('"', "\\\"");
     let escape = |letter: char| if letter < ' ' { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() };
     let text: String = text.chars().map(escape).collect();
@@ -122,6 +132,7 @@ fn separator(config: &Config) -> Result<Vec<u8>, ConfigError> {
     parsed.map(String::into_bytes).map_err(|_| ConfigError::new(key, "use only the escapes of JSON, such as \\n"))
 }
 
+/// Appends a value as JSON. With `numeric`, a decimal is a number instead of base64.
 pub(super) fn write_json(schema: Option<&Schema>, value: &Value, numeric: bool, out: &mut Vec<u8>) -> Result<()> {
     let options = json::Options { numeric_decimals: numeric, replace_null_with_default: false };
     json::write_payload(out, schema, value, options)
@@ -162,8 +173,10 @@ impl Buffer {
     }
 
     /// Whether `data` belongs in this object, as far as its schema decides.
+    /// `Older` and `Newer` also accept the older or the newer versions of the object's schema.
     pub(super) fn accepts(&self, data: &Data, compatibility: Compatibility) -> bool {
         match (self.layout.as_ref().map(|layout| &layout.schema), &data.schema) {
+            // The value of a tombstone adds no row, so it fits any object.
             _ if data.value.is_null() => true,
             (None, None) => true,
             (Some(own), Some(other)) if own == other => true,
@@ -213,10 +226,13 @@ impl Buffer {
         }
     }
 
+    /// The shape of the rows, and the rows in Avro's encoding. Rows that were buffered as JSON are converted to the
+    /// shape that has been inferred from all of them.
     fn into_avro_rows(self) -> Result<(Shape, Vec<Block>)> {
         if let Some(layout) = self.layout {
             return Ok((layout.shape.clone(), self.blocks));
         }
+
         let shape = self.inference.finish();
         let mut blocks = Vec::new();
         let mut row = Vec::new();
@@ -233,6 +249,7 @@ impl Buffer {
     }
 }
 
+/// Appends a row to the last block, or starts a new block if the row does not fit.
 fn push_row(blocks: &mut Vec<Block>, row: &[u8]) {
     match blocks.last_mut() {
         Some(block) if block.bytes.len() + row.len() <= BLOCK_BYTES => {
@@ -241,6 +258,8 @@ fn push_row(blocks: &mut Vec<Block>, row: &[u8]) {
         }
         full => {
             if let Some(block) = full {
+                // The finished block gives up its spare capacity, because `Buffer::memory` counts only that of the last
+                // block.
                 block.bytes.shrink_to_fit();
             }
             blocks.push(Block { rows: 1, bytes: row.to_vec() });

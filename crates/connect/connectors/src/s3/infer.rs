@@ -2,6 +2,7 @@
 //!
 //! Every field is optional. Integers and floats together give doubles, unless that would round an integer. Any other
 //! mixture gives strings, which contain the JSON of the values that are not strings.
+//! A `Shape` is a type in an Avro or Parquet file. Its kind is `Unknown` until a value other than null has been seen.
 
 use connect_api::{Text, Value};
 use formats::data::Loss;
@@ -36,6 +37,8 @@ impl Inference {
     }
 }
 
+/// Widens `shape` so that it also holds `value`. `field_count` counts the fields of the whole file, and `depth` is the
+/// value's level of nesting.
 fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize) {
     shape.optional = true;
     let seen = match value {
@@ -61,8 +64,11 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize
             Some(()) => return,
             None => Kind::Text,
         },
+        // This covers strings, and also bytes, decimals, NaN and infinities.
         _ => Kind::Text,
     };
+
+    // `has_long` records an integer that a double would round, which rules out `Double` for this field.
     shape.has_long |= value.as_i64().is_some_and(|number| number as f64 as i128 != i128::from(number));
     let was_text = matches!(shape.kind, Kind::Unknown | Kind::Text);
     shape.kind = match (&shape.kind, seen) {
@@ -71,10 +77,12 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize
         (known, seen) if *known == seen => seen,
         _ => Kind::Text,
     };
+    // The task warns if a value other than a string is written as text, be it this one or an earlier one.
     Loss::AsText.note_if(shape.kind == Kind::Text && !(was_text && value.as_str().is_some()));
 }
 
-/// Returns `None` if the shape cannot be a record with these entries.
+/// Widens a record's fields by the entries of an object, and adds those that it lacks. Returns `None` if the shape
+/// cannot be a record with these entries.
 fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut usize, depth: usize) -> Option<()> {
     if shape.kind == Kind::Unknown {
         shape.kind = Kind::Record { name: None, fields: Vec::new() };
@@ -83,6 +91,7 @@ fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut
     for (position, (key, value)) in entries.iter().enumerate() {
         let key = key.as_str()?;
         let is_match = |(name, _): &(Text, Shape)| **name == *key;
+        // Objects usually have their fields in the same order, so the same position is tried first.
         let known = fields.get(position).is_some_and(is_match).then_some(position);
         let index = match known.or_else(|| fields.iter().position(is_match)) {
             Some(index) => index,
@@ -100,6 +109,7 @@ fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut
 }
 
 /// Parquet has no groups without fields.
+/// So a record without fields becomes a string of JSON.
 fn replace_empty_records(shape: &mut Shape) {
     match &mut shape.kind {
         Kind::Record { fields, .. } if fields.is_empty() => shape.kind = Kind::Text,

@@ -46,6 +46,7 @@ impl Connector for S3Sink {
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let mut errors = config::unsupported(&context.config);
         errors.extend(Settings::new(&context.config).err());
+        // The check sends a request to the bucket, so it runs only for valid settings.
         if errors.is_empty() {
             errors.extend(Store::check(&context.config).await.err());
         }
@@ -58,6 +59,7 @@ impl Connector for S3Sink {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
+        // All tasks of this connector in the process share the memory budget.
         let budget = budget::Account::open(&context.connector.name, config.count("buffer.memory.bytes"));
         let task = task::S3Task::new(
             Settings::new(config)?,

@@ -1,4 +1,6 @@
 //! Turns rows in Avro's encoding into the columns of a Parquet file, with their repetition and definition levels.
+//!
+//! A `Shape` is the type of the rows or of one of their fields. Each of its primitive fields is one column.
 
 use std::sync::Arc;
 
@@ -47,16 +49,19 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
     writer.finish().map(|(file, _)| file)
 }
 
+/// The Parquet type of a field. Lists and maps get the three levels of groups that Parquet's specification requires.
 fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
     let repetition = if shape.optional { Repetition::OPTIONAL } else { Repetition::REQUIRED };
     let group = |name, repetition, logical, fields| {
         let builder = Type::group_type_builder(name).with_repetition(repetition).with_logical_type(logical);
         builder.with_fields(fields).build().map(Arc::new)
     };
+    let is_signed = true;
+    let is_adjusted_to_utc = true;
     let (physical, logical) = match &shape.kind {
         Kind::Boolean => (Physical::BOOLEAN, None),
         Kind::Int(32) => (Physical::INT32, None),
-        Kind::Int(bits) => (Physical::INT32, Some(LogicalType::integer(*bits, true))),
+        Kind::Int(bits) => (Physical::INT32, Some(LogicalType::integer(*bits, is_signed))),
         Kind::Long => (Physical::INT64, None),
         Kind::Float => (Physical::FLOAT, None),
         Kind::Double => (Physical::DOUBLE, None),
@@ -64,8 +69,8 @@ fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
         Kind::Bytes => (Physical::BYTE_ARRAY, None),
         Kind::Decimal { precision, scale } => (Physical::BYTE_ARRAY, Some(LogicalType::decimal(*scale, *precision))),
         Kind::Date => (Physical::INT32, Some(LogicalType::Date)),
-        Kind::Time => (Physical::INT32, Some(LogicalType::time(true, TimeUnit::MILLIS))),
-        Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
+        Kind::Time => (Physical::INT32, Some(LogicalType::time(is_adjusted_to_utc, TimeUnit::MILLIS))),
+        Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(is_adjusted_to_utc, TimeUnit::MILLIS))),
         Kind::List(item) => {
             let list = group("list", Repetition::REPEATED, None, vec![schema("element", item)?])?;
             return group(name, repetition, Some(LogicalType::List), vec![list]);
@@ -80,6 +85,7 @@ fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
             return group(name, repetition, None, fields);
         }
     };
+
     let mut builder = Type::primitive_type_builder(name, physical).with_repetition(repetition);
     if let Kind::Decimal { precision, scale } = shape.kind {
         builder = builder.with_precision(precision).with_scale(scale);
@@ -99,7 +105,9 @@ fn leaves(shape: &Shape) -> usize {
 
 #[derive(Clone, Copy, Default)]
 struct Levels {
+    /// How many of the enclosing optional or repeated fields are present.
     definition: i16,
+    /// The depth of the list or map that this value continues with a new item. It is 0 at the start of a row.
     repetition: i16,
     /// The number of enclosing lists and maps.
     depth: i16,
@@ -108,11 +116,14 @@ struct Levels {
 /// Moves one value from `row` to the first columns, and returns the other columns.
 fn shred<'a>(shape: &Shape, row: &mut Bytes, mut levels: Levels, columns: &'a mut [Column]) -> &'a mut [Column] {
     if shape.optional {
+        // An optional value is an Avro union, whose branch 0 is null. Each of its columns then gets levels without a
+        // value.
         if read_long(row) == 0 {
             return push_levels(leaves(shape), levels, columns);
         }
         levels.definition += 1;
     }
+
     let column = &mut columns[0];
     match &shape.kind {
         Kind::Boolean => column.push_word(row.get_u8().into()),
@@ -133,6 +144,7 @@ fn shred<'a>(shape: &Shape, row: &mut Bytes, mut levels: Levels, columns: &'a mu
     push_levels(1, levels, columns)
 }
 
+/// Like `shred`, for a list or a map. `parts` has the shape of a list's item, or those of a map's key and value.
 fn shred_repeated<'a>(
     parts: &[&Shape],
     row: &mut Bytes,
@@ -140,13 +152,16 @@ fn shred_repeated<'a>(
     columns: &'a mut [Column],
 ) -> &'a mut [Column] {
     let width = parts.iter().map(|part| leaves(part)).sum();
+    // The sink's encoder writes all items as one Avro block, which starts with their count.
     let count = read_long(row);
     if count == 0 {
         return push_levels(width, levels, columns);
     }
+
     let mut inner = Levels { definition: levels.definition + 1, depth: levels.depth + 1, ..levels };
     for _ in 0..count {
         parts.iter().fold(&mut *columns, |rest, part| shred(part, row, inner, rest));
+        // The first item keeps the repetition level of its parent. Each later one continues this list or map.
         inner.repetition = inner.depth;
     }
     // The empty block that ends the sequence.
@@ -154,6 +169,7 @@ fn shred_repeated<'a>(
     &mut columns[width..]
 }
 
+/// Appends the levels to each of the first `width` columns, and returns the other columns.
 fn push_levels(width: usize, levels: Levels, columns: &mut [Column]) -> &mut [Column] {
     let (own, rest) = columns.split_at_mut(width);
     for column in own {
@@ -162,6 +178,7 @@ fn push_levels(width: usize, levels: Levels, columns: &mut [Column]) -> &mut [Co
     rest
 }
 
+/// Takes one of Avro's variable-length integers from the start of `row`.
 fn read_long(row: &mut Bytes) -> i64 {
     let mut reader = formats::avro::binary::Reader::new(row);
     let number = reader.long().expect("the sink has encoded the row");

@@ -44,6 +44,7 @@ impl Partitioner {
             "" | "UTC" => TimeZone::UTC,
             name => TimeZone::get(name).map_err(|error| ConfigError::new("timezone", error))?,
         };
+        // `name_part` rejects `/`, which is valid only as the whole delimiter.
         let delimiter = match config.text("directory.delim") {
             "/" => "/".to_owned(),
             _ => super::config::name_part(config, "directory.delim")?,
@@ -53,9 +54,11 @@ impl Partitioner {
             "Record" => TimeSource::Record,
             "RecordField" => TimeSource::Field(config.text("timestamp.field").to_owned()),
             "Wallclock" if matches!(rule, Rule::Time { .. }) => TimeSource::Clock,
+            // As the wall clock serves only the time-based partitioners, the others rotate by the record's timestamp.
             "Wallclock" => TimeSource::Record,
             _ => return Err(ConfigError::new("timestamp.extractor", "use Wallclock, Record or RecordField")),
         };
+
         let prefix = checked_path("topics.dir", config.text("topics.dir"))?;
         let prefix = if prefix.is_empty() { prefix } else { prefix + &delimiter };
         let key = "tombstone.encoded.partition";
@@ -64,10 +67,13 @@ impl Partitioner {
     }
 
     /// The time of a record, for its directory and for `rotate.interval.ms`.
+    /// `clock_ms` is the wall-clock time. During a replay, it is that of the first attempt.
     pub(super) fn time(&self, record: &SinkRecord, clock_ms: i64) -> Result<i64> {
+        // `origin` is the record as Kafka has it, before any transform.
         let from_record = || record.record.timestamp_ms.unwrap_or(record.origin.timestamp_ms);
         let name = match &self.time_source {
             TimeSource::Clock => return Ok(clock_ms),
+            // A tombstone has no fields, so it uses the record's timestamp.
             TimeSource::Field(name) if !record.record.value.value.is_null() => name,
             TimeSource::Field(_) | TimeSource::Record => return Ok(from_record()),
         };
@@ -80,6 +86,7 @@ impl Partitioner {
         time.ok_or_else(|| Error::data(format!("the field `{name}` is neither milliseconds nor an ISO 8601 time")))
     }
 
+    /// Parses ISO 8601. A time without an offset is in the configured zone.
     fn parse_time(&self, text: &str) -> Option<Timestamp> {
         text.parse().ok().or_else(|| self.zone.to_timestamp(text.parse().ok()?).ok())
     }
@@ -98,6 +105,7 @@ impl Partitioner {
     pub(super) fn next_scheduled(&self, now_ms: i64, interval_ms: i64) -> i64 {
         let midnight = self.floor(now_ms, DAY_MS);
         let next = ((now_ms - midnight) / interval_ms + 1).saturating_mul(interval_ms).min(DAY_MS);
+        // The result must lie in the future, also on a day that a change of daylight saving time makes longer.
         (midnight + next).max(now_ms + 1)
     }
 
@@ -108,6 +116,7 @@ impl Partitioner {
         let start = ms.saturating_sub((ms + offset_ms(time)).rem_euclid(duration_ms));
         // The offset may have changed since the start of the period.
         let change = Timestamp::from_millisecond(start).map_or(0, |start| offset_ms(time) - offset_ms(start));
+        // A period that is no longer than the change needs no correction, which would move its start by a whole period.
         if change.abs() < duration_ms { start + change } else { start }
     }
 
@@ -117,6 +126,7 @@ impl Partitioner {
         escape(&record.record.topic, out);
         out.push_str(&self.delimiter);
         match &self.rule {
+            // Tombstones have a directory of their own, whatever the partitioner is.
             _ if record.record.value.value.is_null() => out.push_str(&self.tombstone_directory),
             Rule::Partition => _ = write!(out, "partition={}", record.origin.partition.partition),
             Rule::Fields(names) => {
@@ -127,6 +137,7 @@ impl Partitioner {
             }
             Rule::Time { pattern, duration_ms } => {
                 let start = self.floor(time_ms, *duration_ms);
+                // Consecutive records are usually in one period, so its formatted path is cached.
                 let period = match self.last_period.take().filter(|(last, _)| *last == start) {
                     Some(period) => period,
                     None => (start, pattern.format(start, &self.zone)?.trim_matches('/').to_owned()),
@@ -135,6 +146,7 @@ impl Partitioner {
             }
         }
         out.push_str(&self.delimiter);
+
         if out.len() > MAX_DIRECTORY_BYTES || out.split('/').any(|segment| segment.len() > MAX_SEGMENT_BYTES) {
             return Err(Error::data(format!(
                 "the record's directory exceeds {MAX_DIRECTORY_BYTES} bytes, or a part of it {MAX_SEGMENT_BYTES}"
@@ -145,6 +157,7 @@ impl Partitioner {
 }
 
 impl Rule {
+    /// Reads the rule of `partitioner.class`. The daily and hourly ones are time-based rules with a fixed pattern.
     fn new(config: &Config, delimiter: &str, zone: &TimeZone) -> Result<Rule, ConfigError> {
         let class = config.text("partitioner.class");
         let day = format!("'year'=yyyy'{delimiter}month'=MM'{delimiter}day'=dd");
@@ -169,8 +182,10 @@ impl Rule {
                 return Err(ConfigError::new("partitioner.class", format!("`{class}` is not supported; use {known}")));
             }
         };
+
         let invalid = |error: &dyn ToString| ConfigError::new("path.format", error.to_string());
         let pattern = DatePattern::joda(&format).map_err(|error| invalid(&error))?;
+        // Formatting any time, here the epoch, shows whether the pattern gives a valid path.
         if checked_path("path.format", &pattern.format(0, zone).map_err(|error| invalid(&error))?)?.is_empty() {
             return Err(missing("path.format"));
         }
@@ -178,15 +193,18 @@ impl Rule {
     }
 }
 
+/// Rejects a locale other than English if the pattern has names: of months (`MMM`), of days (`E`), or AM and PM (`a`).
 fn check_locale(format: &str, config: &Config) -> Result<(), ConfigError> {
     let is_english = ["", "en", "US"].contains(&config.text("locale").split(['-', '_']).next().unwrap_or_default());
     let has_names = |letters: &str| letters.contains("MMM") || letters.contains(['E', 'a']);
+    // Text between single quotes is literal, so only every second piece has pattern letters.
     if !is_english && format.split('\'').step_by(2).any(has_names) {
         return Err(ConfigError::new("locale", "only English names of months and days are supported"));
     }
     Ok(())
 }
 
+/// Checks a configured path, and returns it without a leading and a trailing `/`. It may be empty.
 fn checked_path(key: &str, path: &str) -> Result<String, ConfigError> {
     let path = path.strip_prefix('/').unwrap_or(path);
     let name = path.strip_suffix('/').unwrap_or(path);
@@ -215,6 +233,7 @@ fn field_text(record: &Record, name: &str) -> Result<String> {
 
 /// Appends text as one name. As in Hive, `%` and two hex digits stand for a character that would have a meaning.
 fn escape(text: &str, out: &mut String) {
+    // `.` and `..` are no valid parts of a path, and neither is the empty text, which becomes `%00`.
     let is_dots = text.bytes().all(|byte| byte == b'.');
     out.push_str(if text.is_empty() { "%00" } else { "" });
     for letter in text.chars() {

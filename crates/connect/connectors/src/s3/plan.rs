@@ -4,6 +4,8 @@
 //! it commits the window's end. A task that finds a plan ignores the rotation rules until the plan's end and uses the
 //! plan's clock. So it builds the same objects again, and uploads those that are missing. A fenced task cannot commit a
 //! plan, and therefore uploads nothing that its successor would not.
+//!
+//! A window holds the records of one Kafka partition that are uploaded together, with one file for each directory.
 
 use connect_api::CommittedOffset;
 
@@ -24,15 +26,18 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Reads the plan in the metadata of a committed offset, or returns `None` if that has no valid plan.
     pub(super) fn parse(committed: &CommittedOffset) -> Option<Plan> {
         let start = committed.offset;
         let mut words = committed.metadata.strip_prefix(PREFIX)?.split(' ');
         let end = words.next()?.parse().ok()?;
         let clock_ms = words.next()?.parse().ok()?;
         // A tool that changes the offset may keep the metadata.
+        // So the metadata repeats the start, and a plan for another offset is ignored.
         if words.next()?.parse() != Ok(start) {
             return None;
         }
+
         let file = |word: &str| {
             let (hash, distance) = word.split_once('+')?;
             Some((u32::from_str_radix(hash, 16).ok()?, start.checked_add(distance.parse().ok()?)?))
@@ -40,6 +45,8 @@ impl Plan {
         Some(Plan { start, end, clock_ms, files: words.map(file).collect::<Option<_>>()? })
     }
 
+    /// The plan's start as an offset, with the metadata `PREFIX END CLOCK START` and a word `HASH+DISTANCE` for each
+    /// file. The distance counts from the start.
     pub(super) fn to_commit(&self) -> CommittedOffset {
         let mut metadata = format!("{PREFIX}{} {} {}", self.end, self.clock_ms, self.start);
         for (hash, offset) in &self.files {
@@ -54,6 +61,8 @@ impl Plan {
     /// The offset in the name of the directory's file whose first record is now at `offset`.
     pub(super) fn name_offset(&self, directory: &str, offset: i64) -> i64 {
         let wanted = hash(directory);
+        // If compaction has removed the file's first records, the name keeps the planned offset. A file that the plan
+        // lacks is named after `offset`.
         let planned = self.files.iter().rfind(|(hash, first)| *hash == wanted && *first <= offset);
         planned.map_or(offset, |(_, first)| *first)
     }

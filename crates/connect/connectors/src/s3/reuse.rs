@@ -3,6 +3,8 @@
 //! A task reads each name before it commits the plan. So an object that a replay finds is from the same plan. It stays,
 //! because compaction or retention may have removed some of its records from the topic since. A task that may not read
 //! writes with `If-None-Match` instead, which needs only `s3:PutObject`.
+//!
+//! A plan describes one upload. A task commits it with its offset, so that a replay builds the same objects again.
 
 use connect_api::{Config, Error, Result, Warnings};
 use connector_support::reused_offsets;
@@ -31,10 +33,12 @@ pub(super) enum Write {
 
 pub(super) struct Uploader {
     store: Store,
+    /// `behavior.on.reused.offset=overwrite` allows an upload to replace any object.
     overwrites: bool,
     warnings: Warnings,
 }
 
+/// The fatal error for a name that an object with other records has already.
 fn reused(object: &Object, remedy: &str) -> Error {
     reused_offsets::failure(format_args!("the object {}", object.name), remedy)
 }
@@ -44,13 +48,16 @@ impl Uploader {
         Uploader { store, overwrites: reused_offsets::overwrites(config), warnings: config.warnings().clone() }
     }
 
-    /// The error is fatal only if the upload may replace other records.
+    /// Reads the object's name in the bucket, and decides how to write it. The error is fatal only if the upload may
+    /// replace other records.
     pub(super) async fn check(&self, object: &Object, attempt: Attempt) -> Result<Write> {
         if self.overwrites {
             return Ok(Write::Plain);
         }
         match self.store.existing(object).await? {
             Existing::Other if attempt == Attempt::First => Err(reused(object, "set another `topics.dir`")),
+            // In a repeated attempt, an object with other content is still from this plan, and may have records that
+            // the topic has lost.
             Existing::Same | Existing::Other => Ok(Write::Done),
             Existing::Nothing => Ok(Write::Plain),
             Existing::Unreadable if self.store.has_conditional_writes().await? => Ok(Write::Conditional),
@@ -62,14 +69,16 @@ impl Uploader {
         }
     }
 
-    /// Its errors are like those of [`Uploader::check`].
+    /// Uploads an object, with `If-None-Match` if `is_conditional`. Its errors are like those of [`Uploader::check`].
     pub(super) async fn upload(&self, object: &Object, attempt: Attempt, is_conditional: bool) -> Result<()> {
         if !is_conditional {
             return self.store.put(object).await;
         }
+        // `create` returns false if an object has the name already.
         if self.store.create(object).await? {
             return Ok(());
         }
+
         match (self.store.existing(object).await?, attempt) {
             (Existing::Same, _) => Ok(()),
             (Existing::Other, Attempt::First) => Err(reused(object, "set another `topics.dir`")),
@@ -82,9 +91,12 @@ impl Uploader {
                      read it. If the topic was recreated, check that it has the offsets {} to {}; {GRANT}",
                     object.name, object.first_offset, object.last_offset
                 );
+                // The worker shows this warning until a user dismisses it. `None` means that no snapshot can repair the
+                // copy.
                 self.warnings.copy_differs("s3.bucket.name (unread)", None, message);
                 Ok(())
             }
+            // The object has been deleted meanwhile, or an earlier attempt of this plan has written it.
             (Existing::Nothing | Existing::Other, _) => self.store.put(object).await,
         }
     }

@@ -45,15 +45,20 @@ pub(super) enum Kind {
 }
 
 impl Shape {
+    /// The shape of the values that have this Connect schema.
     pub(super) fn of(schema: &Schema) -> Shape {
         let kind = match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(scale)), _) => {
                 let declared = schema.parameter("connect.decimal.precision").and_then(|text| text.parse::<i32>().ok());
+                // Without a declared precision, the common one applies if it leaves at least half of its digits before
+                // the point. A larger scale gets at least `COMMON_PRECISION` digits there.
                 let fallback = if scale <= COMMON_PRECISION / 2 {
                     COMMON_PRECISION
                 } else {
                     64.max(scale.saturating_add(COMMON_PRECISION))
                 };
+                // Avro and Parquet allow no negative scale. It becomes 0, and the precision grows by the zeros that
+                // this appends. The precision must also be positive and at least the scale.
                 let precision = declared.map_or(fallback, |digits| digits.saturating_sub(scale.min(0)));
                 Kind::Decimal { precision: precision.max(scale).max(1), scale: scale.max(0) }
             }
@@ -71,6 +76,7 @@ impl Shape {
             (None, Type::Bytes) => Kind::Bytes,
             (None, Type::Array(item)) => Kind::List(Box::new(Shape::of(item))),
             (None, Type::Map(key, value)) => {
+                // Parquet requires the keys of a map.
                 Kind::Map(Box::new(Shape { optional: false, ..Shape::of(key) }), Box::new(Shape::of(value)))
             }
             // Parquet has no groups without fields.

@@ -56,11 +56,15 @@ impl Store {
 
     /// Finds a wrong address, bucket or key by listing an unused prefix. The sink needs no permission to list.
     pub(super) async fn check(config: &Config) -> Result<(), ConfigError> {
-        let client = client(config, 0, CHECK_TIMEOUT)?;
+        let retries = 0;
+        let client = client(config, retries, CHECK_TIMEOUT)?;
+        // With the worker's own AWS credentials, no request is sent.
         if config.get("store.url").or(config.get("aws.access.key.id")).is_none() {
             return Ok(());
         }
+
         let Err(error) = client.list_directories("vltava-configuration-check").await else { return Ok(()) };
+        // Each entry has an error code of S3, the key that is at fault, and the message.
         let known = [
             ("NoSuchBucket", "s3.bucket.name", "the bucket does not exist; create it first"),
             ("InvalidAccessKeyId", "aws.access.key.id", "the store does not know this access key"),
@@ -69,6 +73,7 @@ impl Store {
         ];
         match known.iter().find(|(code, ..)| error.code() == *code) {
             Some((_, key, message)) => Err(ConfigError::new(*key, message)),
+            // The bucket was reached, and only the permission to list is missing.
             None if error.code() == "AccessDenied" => Ok(()),
             None => {
                 let key = if config.get("store.url").is_some() { "store.url" } else { "s3.region" };
@@ -100,12 +105,16 @@ impl Store {
         ]
     }
 
-    /// Some stores reject `If-None-Match`, and some ignore it.
+    /// Whether the store honors `If-None-Match`. Some stores reject it, and some ignore it. AWS supports it, and any
+    /// other store is tested once.
     pub(super) async fn has_conditional_writes(&self) -> Result<bool> {
         let Some(name) = self.probe.as_deref().map(key) else { return Ok(true) };
+        // The first write makes sure that the empty object exists, so the conditional write must fail with
+        // `AlreadyExists`.
         let test = async || {
             self.client.put_tagged(name, Vec::new(), &[]).await.map_err(failure)?;
             match self.client.create_tagged(name, Vec::new(), &[]).await {
+                // An outage says nothing about support, so its error is returned and a later call tests again.
                 Err(error) if error.kind() == ErrorKind::Unavailable && error.code() != "NotImplemented" => {
                     Err(failure(error))
                 }
@@ -115,6 +124,7 @@ impl Store {
         self.has_conditional_writes.get_or_try_init(test).await.copied()
     }
 
+    /// Compares the object with the one that the bucket has under its name.
     pub(super) async fn existing(&self, Object { name, content, .. }: &Object) -> Result<Existing> {
         let length: usize = content.iter().map(Bytes::len).sum();
         match self.client.get(key(name), length as u64).await {
@@ -122,7 +132,7 @@ impl Store {
             Ok(_) => Ok(Existing::Other),
             Err(error) => match error.kind() {
                 ErrorKind::NotFound => Ok(Existing::Nothing),
-                // It is longer.
+                // `get` reports an object that exceeds the given length as corrupt. A longer object has other content.
                 ErrorKind::Corrupt => Ok(Existing::Other),
                 ErrorKind::Unavailable => Err(failure(error)),
                 _ => Ok(Existing::Unreadable),
@@ -131,11 +141,13 @@ impl Store {
     }
 }
 
+/// The S3 key for an object's name, which has no leading `/`.
 fn key(name: &str) -> &str {
     name.strip_prefix('/').unwrap_or(name)
 }
 
-/// The store's remedies name a node's keys, so only the problem is reported.
+/// Converts the client's error, which is retriable if the store is unavailable. Its remedy would name a broker's
+/// configuration keys instead of the connector's, so only the problem is reported.
 #[allow(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 fn failure(error: StoreError) -> Error {
     match error.kind() {
@@ -144,13 +156,16 @@ fn failure(error: StoreError) -> Error {
     }
 }
 
+/// Builds the client of the configured bucket. `retries` and `timeout` apply to each request.
 fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_client::Store, ConfigError> {
-    let mut store = StoreConfig::new(StoreProvider::S3, host_part(config, "s3.bucket.name")?, "");
+    let no_prefix = "";
+    let mut store = StoreConfig::new(StoreProvider::S3, host_part(config, "s3.bucket.name")?, no_prefix);
     store.retries = retries;
     store.timeout = timeout;
     set_credentials(&mut store, config)?;
     store.region = Some(host_part(config, "s3.region")?.to_owned());
 
+    // Virtual-hosted addressing has the bucket in the host name instead of the path.
     let is_virtual = !config.flag("s3.path.style.access.enabled");
     if let Some(mut url) = url(config, "store.url")? {
         if is_virtual {
@@ -193,6 +208,7 @@ fn set_credentials(store: &mut StoreConfig, config: &Config) -> Result<(), Confi
         }
         (Some(_), None) => return Err(ConfigError::new("aws.secret.access.key", "aws.access.key.id needs this key")),
         (None, Some(_)) => return Err(ConfigError::new("aws.access.key.id", "aws.secret.access.key needs this key")),
+        // Without keys, requests to a `store.url` are anonymous.
         (None, None) if config.get("store.url").is_some() => {
             store.options.insert("skip_signature".to_owned(), "true".to_owned());
         }
@@ -207,6 +223,7 @@ fn set_credentials(store: &mut StoreConfig, config: &Config) -> Result<(), Confi
     Ok(())
 }
 
+/// The client's name for the configured server-side encryption, or `None` without encryption.
 fn encryption(config: &Config) -> Result<Option<&str>, ConfigError> {
     match (config.text("s3.ssea.name"), config.get("s3.sse.kms.key.id"), config.get("s3.sse.customer.key")) {
         ("", None, None) => Ok(None),
@@ -219,6 +236,7 @@ fn encryption(config: &Config) -> Result<Option<&str>, ConfigError> {
     }
 }
 
+/// Checks the value of `key`, which is sent in an HTTP header.
 fn header_value<'a>(key: &str, value: &'a str) -> Result<&'a str, ConfigError> {
     let is_valid = value.bytes().all(|byte| byte.is_ascii_graphic());
     is_valid
@@ -226,6 +244,7 @@ fn header_value<'a>(key: &str, value: &'a str) -> Result<&'a str, ConfigError> {
         .ok_or_else(|| ConfigError::new(key, "use only printable ASCII characters, without blanks"))
 }
 
+/// The value of `key`, checked because it becomes part of a host name.
 fn host_part<'a>(config: &'a Config, key: &str) -> Result<&'a str, ConfigError> {
     let name = config.text(key);
     let is_valid = name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
@@ -233,6 +252,7 @@ fn host_part<'a>(config: &'a Config, key: &str) -> Result<&'a str, ConfigError> 
     is_valid.then_some(name).ok_or_else(|| ConfigError::new(key, "use only letters, digits, `-`, `.` and `_`"))
 }
 
+/// The URL in `key`, if that is set. Its default scheme is https.
 fn url(config: &Config, key: &str) -> Result<Option<Url>, ConfigError> {
     let Some(text) = config.get(key) else { return Ok(None) };
     let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("https://{text}")) };

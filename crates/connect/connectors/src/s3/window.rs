@@ -1,4 +1,7 @@
 //! The records of one Kafka partition that are uploaded together.
+//!
+//! An output is a part of the records that gets objects of its own: the values, the keys or the headers. A layout is
+//! the schema of an object. A plan describes a window's upload, so that a replay builds the same objects again.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -59,6 +62,7 @@ struct File {
 
 impl File {
     fn memory(&self) -> usize {
+        // The directory is stored twice: here, and as a key of `Window::current`.
         size_of::<File>() + 2 * self.directory.len() + self.buffers.iter().map(Buffer::memory).sum::<usize>()
     }
 }
@@ -73,6 +77,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
+    /// The layout for the data's schema, or `None` without a schema. The last one is reused if its schema is equal.
     fn layout(&mut self, output: usize, data: &Data) -> Option<Arc<Layout>> {
         let schema = data.schema.as_ref()?;
         let known = self.layouts[output].take().filter(|layout| layout.schema == *schema);
@@ -105,6 +110,7 @@ impl Window {
         self.current.get(entry.directory).is_some_and(|index| !self.accepts(*index, entry, settings))
     }
 
+    /// Whether the file at `index` can take the schemas of all the entry's parts.
     fn accepts(&self, index: usize, entry: &Entry<'_>, settings: &Settings) -> bool {
         let mut pairs = self.files[index].buffers.iter().zip(&entry.parts);
         pairs.all(|(buffer, data)| buffer.accepts(data, settings.compatibility))
@@ -118,24 +124,29 @@ impl Window {
         encoder: &mut Encoder,
         plan: Option<&Plan>,
     ) -> Result<()> {
-        let known = self.current.get(entry.directory).copied();
-        let open = known.filter(|index| self.accepts(*index, entry, settings));
+        // The record joins the last file of its directory if the schemas fit. Otherwise it needs the buffers of a new
+        // file.
+        let last_file = self.current.get(entry.directory).copied();
+        let open = last_file.filter(|index| self.accepts(*index, entry, settings));
         let fresh: Vec<Buffer> = match open {
             Some(_) => Vec::new(),
             None => entry.parts.iter().enumerate().map(|(at, data)| Buffer::new(encoder.layout(at, data))).collect(),
         };
         let buffers = open.map_or(&fresh, |index| &self.files[index].buffers);
 
+        // A tombstone adds no row to the values' object.
         let outputs = || {
             let all = settings.outputs.iter().zip(&entry.parts).enumerate();
             all.filter(|(_, ((content, _), data))| *content != Content::Values || !data.value.is_null())
         };
+        // All rows are encoded before the window changes, so that an invalid record leaves no trace.
         for (at, ((_, format), data)) in outputs() {
             encoder.rows[at].clear();
             format.encode(buffers[at].layout.as_deref(), data, &mut encoder.rows[at])?;
         }
 
-        let plan = plan.filter(|_| known.is_none());
+        // Only a directory's first file takes its name from the plan. A further one could get the same name from it.
+        let plan = plan.filter(|_| last_file.is_none());
         let index = open.unwrap_or_else(|| self.start_file(entry, fresh, plan));
         let file = &mut self.files[index];
         self.memory -= file.memory();
@@ -151,10 +162,12 @@ impl Window {
         Ok(())
     }
 
+    /// Starts a new file for the entry's directory, and returns its index.
     fn start_file(&mut self, entry: &Entry<'_>, buffers: Vec<Buffer>, plan: Option<&Plan>) -> usize {
         if self.files.is_empty() {
             self.first_time_ms = entry.time_ms;
         }
+        // In a replay, the file keeps its planned name even if compaction has removed its first record.
         let first_offset = plan.map_or(entry.offset, |plan| plan.name_offset(entry.directory, entry.offset));
         let directory = entry.directory.to_owned();
         self.current.insert(directory.clone(), self.files.len());
@@ -189,6 +202,7 @@ impl Window {
         move || {
             let mut objects = Vec::new();
             for File { directory, first_offset, last_offset, records, buffers } in self.files {
+                // A buffer without rows, such as that for the values of tombstones, gives no object.
                 for (buffer, (content, format)) in buffers.into_iter().zip(&outputs).filter(|(held, _)| held.length > 0)
                 {
                     let infix = match content {

@@ -1,4 +1,8 @@
 //! Sends operations in bulk requests, and handles the result of each item. The last record of a key always wins.
+//!
+//! A lane is a queue of operations with one request in flight. All operations on one document share a lane.
+//! A conditional write takes two requests. The first reads the document (`Version::Unread`), and the second writes it
+//! only if it is still in the state that was read (`Version::Present` or `Version::Absent`).
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -39,10 +43,12 @@ pub(super) struct Writer {
     pub config: Config,
     pub host: Arc<dyn TaskHost>,
     pub replays: Replays,
-    /// The server's number of requests in doubt before the present batch.
+    /// The number of requests in doubt before the present batch. Such a request got no result, so the server may still
+    /// execute it.
     pub earlier_doubts: usize,
 }
 
+/// Whether the server has rejected a document for its content or its size (413), so that the record is at fault.
 fn is_malformed(response: &Response) -> bool {
     let is_about_target = || {
         let error = &response.body["error"];
@@ -57,6 +63,8 @@ fn is_malformed(response: &Response) -> bool {
 
 impl Writer {
     /// A record that the sink's own keys tolerate also goes to the dead letter queue, if the worker tolerates it.
+    /// `is_tolerated` says that those keys allow skipping it. Otherwise `errors.tolerance` decides whether the task
+    /// fails.
     pub(super) async fn reject(&self, record: &SinkRecord, error: Error, is_tolerated: bool) -> Result<()> {
         if !is_tolerated || self.config.text("errors.tolerance").trim().eq_ignore_ascii_case("all") {
             return self.host.reject(record, error).await;
@@ -71,10 +79,12 @@ impl Writer {
         let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
         let mut limit = self.config.count("batch.size");
         let mut retries = 0;
+        // While attempts keep failing, the worker reports that in the task's status.
         let mut retrying = self.config.warnings().retrying("write documents");
         let is_conditional = lane.iter().any(Operation::is_conditional);
 
         while !lane.is_empty() {
+            // Only the first `ready` operations may go into this request.
             let ready = if is_conditional { move_first_of_each_id_to_front(&mut lane) } else { lane.len() };
             let mut body = Vec::new();
             let mut count = 0;
@@ -89,6 +99,8 @@ impl Writer {
                 .any(|operation| matches!(operation.version, Version::Present(..) | Version::Absent(_)))
             {
                 // This fails if another task has taken the partitions, whose writes the read may have seen.
+                // So the commit comes between the read and the write, and keeps this task from overwriting the new
+                // owner's documents.
                 self.host.commit(start.clone()).await?;
             }
 
@@ -96,21 +108,26 @@ impl Writer {
             let items = match is_malformed(&response) {
                 // The server has rejected the whole request, and does not say for which document.
                 true if count > 1 => {
+                    // Halving the request isolates that document.
                     limit = count / 2;
                     continue;
                 }
+                // The request had one operation, so its response serves as that operation's result.
                 true => vec![response],
                 false => items(response.into_success()?, count)?,
             };
 
+            // The limit recovers after a halving.
             limit = (limit * 2).min(self.config.count("batch.size"));
             let sent = lane.drain(..count).zip(items).collect();
             let (again, cause) = self.settle(sent, &mut results, start).await?;
+            // Any progress resets the count of retries.
             if again.len() < count {
                 retries = 0;
                 retrying.succeeded();
             }
 
+            // The repeated operations go before the rest of the lane, in their original order.
             for operation in again.into_iter().rev() {
                 lane.push_front(operation);
             }
@@ -124,6 +141,7 @@ impl Writer {
 
     /// Returns the operations to repeat, and the cause if they must wait. After an operation, it repeats all later ones
     /// on the same document.
+    /// The finished operations go to `results`, unless their records are rejected or skipped.
     async fn settle<'a>(
         &self,
         sent: Vec<(Operation<'a>, Response)>,
@@ -131,18 +149,22 @@ impl Writer {
         start: &SinkOffsets,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
         let mut again = Vec::new();
-        let mut repeated = HashSet::new();
+        let mut repeated_ids = HashSet::new();
         let mut cause = None;
+        // The creates that have found a document. They are compared with it below, to tell a replay from a lost record.
         let mut existing = Vec::new();
 
         for (mut operation, item) in sent {
             // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
             // could remove a document that starts at version 0 after `index.gc_deletes`.
+            // An unread version above 0 means that a conflict has shown the version of a deleted document. The alias is
+            // the one through which a sink that deletes writes, so that the server rejects late requests.
             let is_deleted = operation.action == Action::Delete
                 && operation.alias.is_some()
                 && matches!(operation.version, Version::Unread(1..))
                 && item.error_type() == "document_missing_exception";
             if !is_deleted && let Some(version) = next_condition(operation.version, &item)? {
+                // Another write came between the read and this write, so the next attempt backs off.
                 if matches!(operation.version, Version::Present(..)) {
                     cause = Some(item.describe());
                 }
@@ -151,12 +173,16 @@ impl Writer {
                 continue;
             }
 
+            // The server itself decides which write of a document wins: the first create, or the highest version from a
+            // header.
             let is_ordered_by_server =
                 operation.action == Action::Create || matches!(operation.version, Version::Header(_));
             let is_absent = operation.action == Action::Delete && item.status == 404;
+            // With the record's offset as the version, a conflict means that the document is from a higher offset.
             let is_conflict = operation.version == Version::Offset && item.status == 409;
             if item.is_success() || is_absent || is_conflict {
-                if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated.contains(id)) {
+                // If an earlier operation on this document is repeated, this one must follow it again.
+                if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated_ids.contains(id)) {
                     results.push((operation, is_conflict));
                     continue;
                 }
@@ -179,7 +205,7 @@ impl Writer {
             } else {
                 return Err(Error::failed(item.describe()).context(format!("cannot write to {}", operation.index)));
             }
-            repeated.extend(operation.id.clone());
+            repeated_ids.extend(operation.id.clone());
             again.push(operation);
         }
 
@@ -190,7 +216,8 @@ impl Writer {
     }
 }
 
-/// Returns their number. The condition of a document's next operation depends on the result of the first.
+/// Moves the first operation of each document to the front, and returns their number. Only they can be sent now,
+/// because the condition of a document's next operation depends on the result of the first.
 fn move_first_of_each_id_to_front(lane: &mut VecDeque<Operation<'_>>) -> usize {
     let mut seen = HashSet::new();
     let (first, later): (Vec<_>, Vec<_>) = lane.drain(..).partition(|operation| seen.insert(operation.id.clone()));
@@ -199,6 +226,7 @@ fn move_first_of_each_id_to_front(lane: &mut VecDeque<Operation<'_>>) -> usize {
 }
 
 /// The next step of a conditional write: the write after a read, or another read after a conflict.
+/// Returns `None` if there is no such step, so that the item is an ordinary success or error.
 fn next_condition(sent: Version, item: &Response) -> Result<Option<Version>> {
     let is_missing = item.error_type() == "document_missing_exception";
     let next = match sent {
@@ -207,6 +235,7 @@ fn next_condition(sent: Version, item: &Response) -> Result<Option<Version>> {
             let found = item.body["_seq_no"].as_u64().zip(item.body["_primary_term"].as_u64());
             found.map(|(number, term)| Version::Present(number, term))
         }
+        // The document has changed since the read. The 0 is the version that it gets if the next read finds it absent.
         Version::Present(..) if is_missing || item.status == 409 => Some(Version::Unread(0)),
         // Only a conflict shows the version of a deleted document.
         Version::Absent(version) if item.status == 409 => stored_version(item)
@@ -215,16 +244,20 @@ fn next_condition(sent: Version, item: &Response) -> Result<Option<Version>> {
             .map(Version::Unread),
         _ => return Ok(None),
     };
+
     let message = "the response lacks a document's version; upgrade the server, or use inserts without `overwrite`";
     next.map(Some).ok_or_else(|| Error::failed(message))
 }
 
+/// The document's current version, which the server reports only in the text of a conflict's reason.
 fn stored_version(conflict: &Response) -> Option<i64> {
     conflict.body["error"]["reason"].as_str()?.rsplit_once("current version [")?.1.split_once(']')?.0.parse().ok()
 }
 
+/// Splits a bulk response into the results of its `count` operations, in their order.
 fn items(mut body: Value, count: usize) -> Result<Vec<Response>> {
     let parse = |item: &mut Value| {
+        // An item is an object whose only member is named after the action.
         let body = item.as_object_mut()?.values_mut().next()?.take();
         Some(Response { status: body["status"].as_u64()?, body })
     };

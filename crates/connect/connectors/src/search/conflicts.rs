@@ -23,13 +23,16 @@ type Document = (Text, Option<String>);
 pub(super) struct Conflicts {
     /// The offset of each document's first conflict.
     waiting: BTreeMap<TopicPartition, HashMap<Document, i64>>,
+    /// When the waiting conflicts cause a warning.
     warn_at: Option<Instant>,
     /// A deadline, because the worker calls `wake_after` again after each commit.
+    /// At this time the worker calls `put` without records, unless some have arrived.
     idle_at: Option<Instant>,
 }
 
 impl Conflicts {
     /// Takes the result of an operation: a success or a conflict.
+    /// A success ends the wait of the document's earlier conflict.
     pub(super) fn note(&mut self, operation: Operation<'_>, is_conflict: bool) {
         let origin = &operation.record.origin;
         let document = (operation.index, operation.id);
@@ -41,12 +44,14 @@ impl Conflicts {
     }
 
     /// Fails if the conflicts cannot wait any longer.
+    /// `is_idle` says that no records have arrived for `TIMEOUT`. Call it after each batch.
     pub(super) fn check(&mut self, is_idle: bool, config: &Config) -> Result<()> {
         self.waiting.retain(|_, documents| !documents.is_empty());
         let Some(TopicPartition { topic, partition }) = self.waiting.keys().next() else {
             self.warn_at = None;
             return Ok(());
         };
+
         let message = format!(
             "records of {topic}-{partition} are not written, because their documents are from higher offsets. If the \
              topic was recreated, gained partitions or shares the index, copy it into a new index, or set \
@@ -55,6 +60,7 @@ impl Conflicts {
         if is_idle || self.waiting.values().map(HashMap::len).sum::<usize>() > MAX_WAITING_KEYS {
             return Err(Error::failed(message));
         }
+
         self.idle_at = Some(Instant::now() + TIMEOUT);
         if *self.warn_at.get_or_insert_with(|| Instant::now() + TIMEOUT) <= Instant::now() {
             config.warnings().warn(super::keys::CONFLICTS, message);
@@ -67,6 +73,7 @@ impl Conflicts {
     }
 
     /// Lowers offsets to the first conflict of their partitions.
+    /// A restart then reads these records again.
     pub(super) fn limit(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         for (partition, documents) in &self.waiting {
             if let Some(&first) = documents.values().min()

@@ -51,7 +51,7 @@ pub(super) struct Operation<'a> {
     pub record: &'a SinkRecord,
     pub action: Action,
     pub index: Text,
-    /// See [`fence`](super::fence).
+    /// The alias through which a sink that deletes writes, so that the server rejects late requests. See `fence`.
     pub alias: Option<Text>,
     pub id: Option<String>,
     /// The id is the record's key.
@@ -62,19 +62,26 @@ pub(super) struct Operation<'a> {
 }
 
 impl Operation<'_> {
+    /// Whether it reads its document first, and writes only if that has not changed since.
     pub(super) fn is_conditional(&self) -> bool {
         matches!(self.version, Version::Unread(_) | Version::Present(..) | Version::Absent(_))
     }
 
+    /// Appends the operation to the body of a bulk request: a line with the action, and for most actions a line with
+    /// the document.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let (action, lines): (_, [&[u8]; 3]) = match (self.action, self.version) {
+        // The second line is a prefix, the document and a suffix.
+        let (action, body_parts): (_, [&[u8]; 3]) = match (self.action, self.version) {
+            // An empty update changes nothing, and its result shows whether the document exists and in which state.
             (_, Version::Unread(_)) => (Action::Update, [b"{\"doc\":", b"{}", b"}\n"]),
             (Action::Delete, _) => (Action::Delete, [b"", b"", b""]),
+            // An update cannot set an external version, so an absent document is indexed instead.
             (Action::Update, Version::Absent(_)) => (Action::Index, [b"", &self.body, b"\n"]),
             (Action::Update, Version::Present(..)) => (Action::Update, [b"{\"doc\":", &self.body, b"}\n"]),
             (Action::Update, _) => (Action::Update, [b"{\"doc\":", &self.body, b",\"doc_as_upsert\":true}\n"]),
             (action, _) => (action, [b"", &self.body, b"\n"]),
         };
+
         out.extend(["{\"", action.name(), "\":{\"_index\":"].into_iter().flat_map(str::bytes));
         // A delete does not support `require_alias`, and would create an index in place of a removed alias.
         let alias = self.alias.as_ref().filter(|_| action != Action::Delete);
@@ -86,8 +93,10 @@ impl Operation<'_> {
             out.extend_from_slice(b",\"_id\":");
             json::write_string(out, id);
         }
+
         let version = match self.version {
             Version::None | Version::Unread(_) => String::new(),
+            // `external_gte` also accepts an equal version, so a replay of the same record succeeds.
             Version::Offset => format!(r#","version":{},"version_type":"external_gte""#, self.record.origin.offset),
             Version::Present(number, term) => format!(r#","if_seq_no":{number},"if_primary_term":{term}"#),
             Version::Header(version) | Version::Absent(version) => {
@@ -95,7 +104,7 @@ impl Operation<'_> {
             }
         };
         out.extend(version.bytes().chain(*b"}}\n"));
-        for part in lines {
+        for part in body_parts {
             out.extend_from_slice(part);
         }
     }
@@ -105,9 +114,11 @@ pub(super) struct Encoder {
     config: Config,
     is_stream: bool,
     upserts: bool,
+    /// Whether an insert replaces a document from a higher offset.
     overwrites: bool,
     generates_ids: bool,
     /// A document whose id is a position is never replaced. See [`existing`](super::existing).
+    /// A position is the record's topic, partition and offset, which a recreated topic uses again.
     keeps_positions: bool,
     is_compact: bool,
 }
@@ -127,11 +138,12 @@ impl Encoder {
         }
     }
 
+    /// Whether the document's id is the record's key.
     fn uses_key(&self, record: &Record) -> bool {
         !self.generates_ids && !keys::ignores(&self.config, "topic.key.ignore", &record.topic)
     }
 
-    /// Why the record is not written.
+    /// The reason why the configuration skips this tombstone, or `None` for a record that goes on to `encode`.
     pub(super) fn skips(&self, record: &Record) -> Option<&'static str> {
         match record.value.value.is_null().then(|| self.config.text(NULLS))? {
             "ignore" => Some("the value is null, and `behavior.on.null.values` skips it"),
@@ -142,20 +154,27 @@ impl Encoder {
         }
     }
 
+    /// Chooses the action, the id and the version for a record, and encodes its document.
     pub(super) fn encode<'a>(&self, index: Text, whole: &'a SinkRecord) -> Result<Operation<'a>> {
         let SinkRecord { record, origin } = whole;
         let uses_key = self.uses_key(record);
         let action = match record.value.value.is_null() {
             true if self.config.text(NULLS) == "delete" => Action::Delete,
             true => return Err(Error::data(format!("the value is null; set `{NULLS}` to `delete` or `ignore`"))),
+            // A create fails if the id exists, so the document of a recreated topic's old record stays.
             false if !uses_key && self.keeps_positions => Action::Create,
             false if self.upserts => Action::Update,
+            // A data stream accepts only creates.
             false if self.is_stream => Action::Create,
             false => Action::Index,
         };
+
         // A transform can merge topics, so only the original one makes this id unique.
         let position = || format!("{}+{}+{}", origin.partition.topic, origin.partition.partition, origin.offset);
+        // Without an id, the server generates one.
         let id = if uses_key { Some(id(&record.key.value)?) } else { (!self.generates_ids).then(position) };
+        // Versions order the writes of one key, so other documents need none. `Unread(0)` starts a conditional write,
+        // which gives an absent document the version 0.
         let version = match self.config.get(VERSION_HEADER) {
             _ if !uses_key || self.is_stream => Version::None,
             _ if self.upserts => Version::Unread(0),
@@ -163,8 +182,10 @@ impl Encoder {
             None if self.overwrites => Version::Unread(0),
             None => Version::Offset,
         };
+
         let mut body = Vec::new();
         if action != Action::Delete {
+            // `Losses::of` also returns the ways in which the conversion has changed values.
             let (written, losses) = Losses::of(|| self.document(&mut body, record));
             written?;
             for loss in losses {
@@ -174,11 +195,14 @@ impl Encoder {
         Ok(Operation { record: whole, action, index, alias: None, id, has_key: uses_key, version, body })
     }
 
+    /// Appends the record's value as a JSON object.
     fn document(&self, out: &mut Vec<u8>, record: &Record) -> Result<()> {
         let start = out.len();
         let value = &record.value.value;
+        // The sink derives the index's mapping from the schema, unless `schema.ignore` applies to the topic.
         let is_mapped = !keys::ignores(&self.config, "topic.schema.ignore", &record.topic);
         let mut document = self.reshape(record.value.schema.as_ref(), value, is_mapped)?;
+        // Each document of a data stream needs a `@timestamp`.
         if let (true, Value::Map(entries)) = (self.is_stream, &mut document) {
             let time = self.timestamp(record)?;
             entries.retain(|(name, _)| name.as_str() != Some(TIMESTAMP));
@@ -192,6 +216,8 @@ impl Encoder {
         Ok(())
     }
 
+    /// The `@timestamp` for a data stream. It is the first configured field that is not null, and else the value's own
+    /// `@timestamp`. Without configured fields, it is the record's timestamp.
     fn timestamp(&self, record: &Record) -> Result<Value> {
         let fields = self.config.list(TIMESTAMP_FIELD);
         let value = &record.value.value;
@@ -214,6 +240,7 @@ impl Encoder {
     }
 
     /// The value without its schema, in the form that Confluent's connector sends.
+    /// `is_mapped` says that the index's mapping comes from the schema, so `schema.ignore` does not apply.
     fn reshape(&self, schema: Option<&Schema>, value: &Value, is_mapped: bool) -> Result<Value> {
         let inner = |schema: &Schema, value: &Value| self.reshape(Some(schema), value, is_mapped);
         Ok(match (value, schema.map(|schema| &schema.kind)) {
@@ -233,11 +260,13 @@ impl Encoder {
                     true => Value::Map(vec![("key".into(), key), ("value".into(), value)]),
                     false => Value::Array(vec![key, value]),
                 };
+                // Only a map with string keys can be a JSON object. Any other becomes an array of its entries.
                 match keys.kind == Type::String && (self.is_compact || !is_mapped) {
                     true => Value::Map(entries),
                     false => Value::Array(entries.into_iter().map(pair).collect()),
                 }
             }
+            // With `schema.ignore`, a decimal is sent as the bytes of its unscaled value. The note becomes a warning.
             (Value::Decimal(decimal), Some(_)) if !is_mapped => {
                 Loss::DecimalScale.note();
                 let scale =
@@ -260,6 +289,7 @@ fn id(key: &Value) -> Result<String> {
     })
 }
 
+/// The document's version, from the record's last header with this name.
 fn version(record: &Record, name: &str) -> Result<i64> {
     let version =
         record.headers.iter().rfind(|header| *header.key == *name).and_then(|header| match &header.data.value {

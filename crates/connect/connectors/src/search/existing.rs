@@ -2,6 +2,7 @@
 //!
 //! A record without a key has its position as its id, which a recreated topic uses again. A data stream never replaces
 //! a document, so it would keep only the first record of a key.
+//! A position is the record's topic, partition and offset. In a replay, the sink sends a record again after a failure.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,7 +38,10 @@ impl Replays {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Expects a replay in a newly assigned partition, because its previous task may have written beyond the committed
+    /// offset.
     pub(super) fn open(&self, partition: &TopicPartition, committed: &CommittedOffset) {
+        // At offset 0, or where a task has stopped for a conflict, an existing document may be from another record.
         if committed.offset > 0 && committed.metadata != STOPPED {
             self.lock().insert(partition.clone(), 0);
         }
@@ -52,6 +56,8 @@ impl Replays {
         self.lock().extend(records.iter().map(|record| (record.origin.partition.clone(), 0)));
     }
 
+    /// Counts the written records, and stops expecting a replay in a partition after `MAX_REPLAY_GAP` of them without a
+    /// conflict.
     pub(super) fn written(&self, records: &[SinkRecord]) {
         let mut counts = self.lock();
         for run in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
@@ -68,6 +74,9 @@ impl Replays {
     }
 }
 
+/// Compares each document that a `create` has found with the one that was sent. An equal one is a replay. For any
+/// other, it reports the record and skips it, or stops the task.
+///
 /// `conflicts` has each operation with its result, and `start` the first offsets of their batch.
 pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response)], start: &SinkOffsets) -> Result<()> {
     let Writer { server, config, host, replays, earlier_doubts } = writer;
@@ -79,9 +88,11 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
     let request = json!({"docs": Value::from_iter(wanted)}).to_string();
     let found = server.call(Method::POST, &["_mget"], request.into()).await?.body;
 
+    // For each index, whether it returns documents as they were sent.
     let mut verbatim = BTreeMap::new();
     for (number, (index, (operation, _))) in indices.zip(conflicts).enumerate() {
         let partition = &operation.record.origin.partition;
+        // A request in doubt got no result. If this batch has had one, that may have written the document.
         let may_be_replay = replays.explain(partition) || server.requests_in_doubt() > *earlier_doubts;
         let stored = &found["docs"][number]["_source"];
         let sent = serde_json::from_slice::<Value>(&operation.body).unwrap_or_default();
@@ -96,16 +107,21 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
             continue;
         }
 
+        // The difference proves another record if the index leaves documents unchanged, or if no replay can explain it.
         let is_other_record = (stored.is_object() && verbatim[index]) || !may_be_replay;
         let subject = |kind: &str| format!("{} ({kind})", operation.index);
+        // `report_event` is for a certain loss, and stops the task unless `inexact.copy.handling.mode` is `warn`.
+        // `report_risk` is for a possible one, and stops it only in the mode `strict`.
         if operation.has_key {
             let report = if is_other_record { inexact::report_event } else { inexact::report_risk };
             report(config, &subject("repeated key"), ONE_FOR_EACH_KEY)?;
         } else if !is_other_record {
             inexact::report_risk(config, &subject("replay"), UNCOMPARED)?;
         } else if reused_offsets::overwrites(config) {
+            // `behavior.on.reused.offset=overwrite` is set, so only a data stream still sends creates.
             inexact::report_event(config, &subject("reused offset"), NEVER_REPLACED)?;
         } else {
+            // The mark in the committed offset makes a restarted task stop here again.
             let stopped = |first: &CommittedOffset| CommittedOffset { metadata: STOPPED.to_owned(), ..first.clone() };
             host.commit(start.get(partition).map(|first| (partition.clone(), stopped(first))).into_iter().collect())
                 .await?;
@@ -134,6 +150,8 @@ async fn keeps_sources(server: &Server, index: &str) -> Result<bool> {
     let response = server.call(Method::GET, &[index], Vec::new()).await?;
     let settings = &response.body[index]["settings"]["index"];
     Ok(settings.is_object()
+        // A pipeline named `_none` is turned off. The other settings and the mapping can make `_source` synthetic or
+        // partial.
         && ["default_pipeline", "final_pipeline"].iter().all(|key| settings[key].is_null() || settings[key] == "_none")
         && (settings["mode"].is_null() || settings["mode"] == "standard")
         && settings["mapping"]["source"].is_null()

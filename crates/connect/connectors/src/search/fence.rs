@@ -3,6 +3,7 @@
 //! A sink that deletes writes each partition's documents through an alias, with `require_alias`. A task replaces the
 //! alias when it gets the partition and after a request without a result. The server then rejects all older requests,
 //! except those whose alias it has resolved already. The task waits until these have ended.
+//! A request without a result is "in doubt", because the server may still execute it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -43,11 +44,13 @@ impl Fences {
         }
     }
 
+    /// Whether the operation needs an alias. Only a document whose id is a key has a version and can be deleted.
     pub(super) fn covers(&self, operation: &Operation<'_>) -> bool {
         self.deletes && operation.version != Version::None
     }
 
     /// Gives the operation its alias. `start` has offsets that are safe to commit.
+    /// If the partition has no current alias for the index, this replaces the old one first.
     pub(super) async fn guard(
         &mut self,
         writer: &Writer,
@@ -65,6 +68,8 @@ impl Fences {
         let alias = self.replace(&writer.server, &key.0, &key.1).await;
         if alias.is_err() && writer.server.requests_in_doubt() > 0 {
             // A node that does not respond may leave the cluster with the request, which `_tasks` then omits.
+            // The server must therefore remember deletes for longer. The error is returned below, whether or not that
+            // works.
             raise_gc_deletes(&writer.server, &key.1).await?;
         }
 
@@ -73,20 +78,24 @@ impl Fences {
             // An owner that comes after this commit removes the alias.
             writer.host.commit(start.clone()).await?;
         } else {
+            // Without an alias, only a long `index.gc_deletes` protects a deleted document.
             check_gc_deletes(&writer.server, &key.1).await?;
         }
 
         if self.aliases.len() >= MAX_CACHED_ALIASES {
             self.aliases.clear();
         }
+        // A request through the old alias may still be running, so the task must wait before it writes to this index.
         self.busy.insert(operation.index.clone());
         self.aliases.insert(key, operation.alias.clone());
         Ok(())
     }
 
-    /// Call it after `guard`, before the operations are sent.
+    /// Waits until the bulk requests that may have used a replaced alias have ended. Call it after `guard`, before the
+    /// operations are sent.
     pub(super) async fn wait_for_older_requests(&mut self, server: &Server) -> Result<()> {
         for index in &self.busy {
+            // `wait` returns false if the server does not list its running requests.
             if !super::running::wait(server, index).await? {
                 check_gc_deletes(server, index).await?;
             }
@@ -100,7 +109,10 @@ impl Fences {
         self.aliases.retain(|(partition, _), _| !is_affected(partition));
     }
 
+    /// Removes the partition's aliases of the index, and adds one with a random suffix. Returns it, or `None` if the
+    /// server or the user's privileges allow no writes through an alias.
     async fn replace(&self, server: &Server, partition: &TopicPartition, index: &str) -> Result<Option<Text>> {
+        // The hash keeps apart the aliases of different connectors and topics that share the index.
         let owner = Md5::digest(format!("{}/{}", self.connector, partition.topic));
         let prefix = format!("{index}.vltava-{}-{}-", hex(&owner[..6]), partition.partition);
         let alias = format!("{prefix}{:x}", RandomState::new().hash_one(index));
@@ -108,13 +120,17 @@ impl Fences {
             {"remove": {"index": index, "alias": format!("{prefix}*")}},
             {"add": {"index": index, "alias": alias}},
         ]});
+
         let response = server.call(Method::POST, &["_aliases"], actions.to_string().into()).await?;
         if !response.is_success() {
             return Ok(None);
         } else if response.body["acknowledged"] == false {
             return Err(Error::failed(format!("not all nodes have acknowledged the alias {alias}; check the cluster")));
         }
+
         // The user may lack privileges for this name, and Elasticsearch before 7.10 lacks the parameter.
+        // So an empty update of a document that does not exist tests the alias. It works if only the document is
+        // missing.
         let path = [&*alias, "_update", &*alias];
         let body = br#"{"doc":{}}"#.to_vec();
         let probe = server.request(Method::POST, &path, body, &[("require_alias", "true")]).await?;
@@ -123,6 +139,7 @@ impl Fences {
 }
 
 /// For an index whose requests cannot be fenced. Even a new task needs this: the previous one may have left a request.
+/// It raises `index.gc_deletes`, and reports the risk if that fails.
 async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     if raise_gc_deletes(server, index).await? {
         return Ok(());
@@ -131,6 +148,8 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
         "a late request could restore a deleted document of {index}. Grant `manage` and `write` on `{index}*` and \
          `monitor` on the cluster, or set `index.gc_deletes` to 1h or more"
     );
+    // After a request without a result, the task stops unless `inexact.copy.handling.mode` is `warn`. The mere risk
+    // stops it only in the mode `strict`.
     if server.requests_in_doubt() > 0 {
         let subject = format!("{index} (late request)");
         return inexact::report_event(&server.config, &subject, format_args!("a request got no result, and {message}"));
@@ -138,15 +157,17 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     inexact::report_risk(&server.config, NULLS, message)
 }
 
-/// Returns whether `index.gc_deletes` is long enough afterwards.
+/// Raises `index.gc_deletes` to `MIN_GC_DELETES_MS` if it is shorter. Returns whether it is long enough afterwards.
 async fn raise_gc_deletes(server: &Server, index: &str) -> Result<bool> {
     let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
     let is_long = |index: &serde_json::Value| {
         index["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS)
     };
+    // The name may be an alias of several indices.
     if response.body.as_object().is_some_and(|indices| !indices.is_empty() && indices.values().all(is_long)) {
         return Ok(true);
     }
+
     let raise = json!({"gc_deletes": format!("{MIN_GC_DELETES_MS}ms")}).to_string();
     let is_raised = server.call(Method::PUT, &[index, "_settings"], raise.into()).await?.is_success();
     if is_raised {
@@ -155,6 +176,7 @@ async fn raise_gc_deletes(server: &Server, index: &str) -> Result<bool> {
     Ok(is_raised)
 }
 
+/// Parses a duration of the server, such as `60s`.
 fn millis(duration: &str) -> Option<u64> {
     let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     units.into_iter().find_map(|(unit, ms)| Some(duration.strip_suffix(unit)?.parse::<u64>().ok()?.saturating_mul(ms)))

@@ -87,6 +87,8 @@ pub(super) fn keys() -> Vec<Key> {
             "The kind of existing resources to write to.",
         ),
         list(RESOURCES, "The resource for each topic, as `TOPIC:RESOURCE`."),
+        // These are `inexact.copy.handling.mode`, whose default is stricter under the short names, and
+        // `behavior.on.reused.offset`.
         connector_support::inexact::key(super::SHORT_NAMES),
         connector_support::reused_offsets::key(),
     ];
@@ -105,13 +107,16 @@ pub(super) fn is_data_stream(config: &Config) -> bool {
     config.get("data.stream.dataset").is_some() || config.text(USAGE).ends_with("DATASTREAM")
 }
 
+/// Finds the keys that contradict each other or are not supported.
 pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     let has = |key| config.get(key).is_some();
     let is_stream = is_data_stream(config);
     let has_type = has("data.stream.type") && !config.text("data.stream.type").eq_ignore_ascii_case("none");
     let deletes = config.text(NULLS) == "delete";
     let upserts = config.text("write.method") == "upsert";
+    // An entry of `topic.index.map` is accepted only if it names the index that the topic gets anyway.
     let renames = |item: &str| item.split_once(':').is_none_or(|(topic, index)| topic.to_lowercase() != index);
+    // Each rule has whether it is broken, the key to report, and the remedy.
     let rules = [
         (config.list(INDEX_MAP).into_iter().any(renames), INDEX_MAP, "rename the topic with RegexRouter instead"),
         (has("connection.username") != has("connection.password"), "connection.password", "set a user and a password"),
@@ -130,6 +135,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     broken.chain(crate::features::unsupported_keys(config, UNSUPPORTED)).collect()
 }
 
+/// The keys that have no effect in this configuration. The worker reports those of them that the user has set.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let is_stream = is_data_stream(config);
     let upserts = config.text("write.method") == "upsert";

@@ -5,6 +5,10 @@
 //! ```
 //!
 //! `put` returns when the server has acknowledged every record, except those that wait in `conflicts`.
+//!
+//! A lane is a queue of operations with one request in flight. A request is in doubt if it got no result, so that the
+//! server may still execute it. A sink that deletes writes through aliases, and fences such a request by replacing
+//! them.
 
 mod bulk;
 mod conflicts;
@@ -54,6 +58,7 @@ impl Connector for SearchSink {
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let mut errors = keys::check(&context.config);
         match Server::new(context).await {
+            // Only a valid configuration is checked against the server.
             Ok(server) if errors.is_empty() => errors.extend(server.validate().await),
             outcome => errors.extend(outcome.err()),
         }
@@ -102,34 +107,43 @@ struct SearchTask {
 }
 
 impl SearchTask {
+    /// Sends the lanes concurrently, and notes the documents that are from higher offsets. `records` is the whole
+    /// batch.
     async fn send(&mut self, mut lanes: Vec<Vec<Operation<'_>>>, records: &[SinkRecord]) -> Result<()> {
+        // `start` has the offsets that are safe to commit during this batch. Committing them fails in a task that has
+        // lost its partitions.
         let mut start = SinkOffsets::new();
         for SinkRecord { origin, .. } in records {
             start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
+        // They stay before the records that wait in `conflicts`, and their metadata names the index that was last
+        // written.
         let start = self.targets.stamps.stamp(self.conflicts.limit(start));
         self.writer.earlier_doubts = self.writer.server.requests_in_doubt();
         self.guard(&mut lanes, &start).await?;
 
-        let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
+        // With `fail`, a conflict waits for a later record of its key. Otherwise its record is only skipped.
+        let conflicts_wait = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
         let lanes = join_all(sending).await;
 
         let is_in_doubt = self.writer.server.requests_in_doubt() > self.in_doubt;
-        let mut last = BTreeMap::new();
+        let mut last_by_document = BTreeMap::new();
         for results in lanes {
             for (operation, is_conflict) in results? {
                 if is_conflict {
                     self.writer.host.skip(operation.record, "the document is from a higher offset");
                 } else if is_in_doubt {
-                    last.insert((operation.index.clone(), operation.id.clone()), operation.clone());
+                    last_by_document.insert((operation.index.clone(), operation.id.clone()), operation.clone());
                 }
-                self.conflicts.note(operation, is_conflict && waits);
+                self.conflicts.note(operation, is_conflict && conflicts_wait);
             }
         }
 
         // Until it is fenced or has ended, a late request can undo the deletes of this batch. So they are repeated.
-        let mut deletes = [Vec::from_iter(last.into_values().filter(|operation| operation.action == Action::Delete))];
+        let mut deletes =
+            [Vec::from_iter(last_by_document.into_values().filter(|operation| operation.action == Action::Delete))];
+        // A conditional delete starts again by reading its document.
         for operation in deletes[0].iter_mut().filter(|operation| operation.is_conditional()) {
             operation.version = Version::Unread(0);
         }
@@ -141,6 +155,7 @@ impl SearchTask {
     /// Gives the operations aliases that no request without a result has used.
     async fn guard(&mut self, lanes: &mut [Vec<Operation<'_>>], start: &SinkOffsets) -> Result<()> {
         let in_doubt = self.writer.server.requests_in_doubt();
+        // After a new request in doubt, all aliases expire, because the task does not know which of them it has used.
         if std::mem::replace(&mut self.in_doubt, in_doubt) < in_doubt {
             self.fences.expire(|_| true);
         }
@@ -160,6 +175,7 @@ impl SinkTask for SearchTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
             let Some(committed) = committed else { continue };
+            // The offset's metadata shows which index was written before, and whether a replay may follow.
             self.targets.stamps.open(partition, committed);
             self.writer.replays.open(partition, committed);
         }
@@ -168,8 +184,8 @@ impl SinkTask for SearchTask {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let Writer { server, config, host, .. } = &self.writer;
-        let count = config.count("max.in.flight.requests");
-        let mut lanes: Vec<Vec<Operation<'_>>> = std::iter::repeat_with(Vec::new).take(count).collect();
+        let lane_count = config.count("max.in.flight.requests");
+        let mut lanes: Vec<Vec<Operation<'_>>> = std::iter::repeat_with(Vec::new).take(lane_count).collect();
 
         for record in records {
             if let Some(reason) = self.encoder.skips(&record.record) {
@@ -179,23 +195,28 @@ impl SinkTask for SearchTask {
             let index = self.indices.prepare(server, &record.record).await;
             match index.and_then(|index| self.encoder.encode(index, record)) {
                 Ok(operation) => {
+                    // This checks that the index has not been replaced, and that a topic's keys go to only one index.
                     self.targets.note(server, &operation).await?;
                     // The operations on one document share a lane, which has one request in flight.
                     let mut hasher = DefaultHasher::new();
+                    // An operation without an id is spread by its offset.
                     operation.id.as_ref().ok_or(record.origin.offset).hash(&mut hasher);
-                    lanes[hasher.finish() as usize % count].push(operation);
+                    lanes[hasher.finish() as usize % lane_count].push(operation);
                 }
                 Err(error) if error.kind != ErrorKind::Data => return Err(error),
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
 
+        // After an error the worker repeats these records, so documents that exist then may be their own.
         self.send(lanes, records).await.inspect_err(|_| self.writer.replays.failed(records))?;
         self.writer.replays.written(records);
+        // The worker passes an empty batch when no records have arrived for the time of `wake_after`.
         self.conflicts.check(records.is_empty(), &self.writer.config)
     }
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        // The offsets must not pass records that went to an index which has been replaced since.
         self.targets.check_written(&self.writer.server).await?;
         Ok(self.targets.stamps.stamp(self.conflicts.limit(consumed)))
     }

@@ -17,10 +17,13 @@ const QUERY: [(&str, &str); 3] = [("actions", "indices:data/write/bulk*"), ("det
 /// Waits until the current bulk requests for `index` have ended. Returns false if the server does not list them.
 pub(super) async fn wait(server: &Server, index: &str) -> Result<bool> {
     let deadline = Instant::now() + TIMEOUT;
+    // The ids of the requests to wait for. The first complete list decides them, so that later requests cannot prolong
+    // the wait.
     let mut older = None::<HashSet<String>>;
     while Instant::now() < deadline {
         let list = server.request(Method::GET, &["_tasks"], Vec::new(), &QUERY).await?.body;
         let Some(tasks) = list["tasks"].as_array() else { return Ok(false) };
+        // A list with failures may omit a running request, so it is ignored.
         if list["node_failures"][0].is_null() && list["task_failures"][0].is_null() {
             let is_older = |task: &&Value| match &older {
                 // The sink's aliases start with the name of their index.
@@ -45,6 +48,7 @@ pub(super) async fn wait(server: &Server, index: &str) -> Result<bool> {
     )))
 }
 
+/// A task's id in the form that `parent_task_id` has.
 fn id(task: &Value) -> String {
     format!("{}:{}", task["node"].as_str().unwrap_or_default(), task["id"])
 }

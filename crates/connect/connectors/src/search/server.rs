@@ -69,6 +69,7 @@ fn parse_url(key: &str, text: &str) -> Result<Url, ConfigError> {
     url.ok_or_else(|| ConfigError::new(key, "use a URL such as `https://example.com:9200`"))
 }
 
+/// The HTTP proxy with its credentials, if one is configured.
 fn proxy(config: &Config) -> Result<Option<Proxy>, ConfigError> {
     let Some(host) = config.get("proxy.host") else { return Ok(None) };
     let url = parse_url("proxy.host", &format!("{host}:{}", config.text("proxy.port")))?;
@@ -80,6 +81,7 @@ fn proxy(config: &Config) -> Result<Option<Proxy>, ConfigError> {
 }
 
 impl Server {
+    /// Builds the HTTP client with the configured TLS, proxy and timeouts. It sends no request.
     pub(super) async fn new(context: &ConnectorContext) -> Result<Server, ConfigError> {
         let config = &context.config;
         let urls: Vec<Url> = config.list(URL).into_iter().map(|text| parse_url(URL, text)).collect::<Result<_, _>>()?;
@@ -88,6 +90,8 @@ impl Server {
         if urls.is_empty() || (uses_tls && !urls.iter().all(is_https)) {
             return Err(ConfigError::new(URL, "list at least one URL; with TLS, each must start with https://"));
         }
+
+        // `certificate` stays `None`, because the key store holds the client's certificate chain as well as its key.
         let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
         let files = TlsFiles {
             roots: file("elastic.https.ssl.truststore.location"),
@@ -96,9 +100,12 @@ impl Server {
             private_key: file("elastic.https.ssl.keystore.location"),
             key_password: config.get("elastic.https.ssl.keystore.password"),
         };
+        // An empty algorithm turns off the check of the host name, so only the CA is verified.
         let verify =
             config.get("elastic.https.ssl.endpoint.identification.algorithm").map_or(Verify::Ca, |_| Verify::Full);
         let tls = if uses_tls { Some(net::client_config(URL, verify, files, &*context.files).await?) } else { None };
+
+        // The client's overall timeout includes the time to connect.
         let timeout = |key| if config.millis(key).is_zero() { MAX_TIMEOUT } else { config.millis(key) };
         let [connect, read] = ["connection.timeout.ms", "read.timeout.ms"].map(timeout);
         let builder =
@@ -115,6 +122,7 @@ impl Server {
 
     /// Finds rejected credentials. A server that is down does not make the configuration invalid.
     pub(super) async fn validate(&self) -> Option<ConfigError> {
+        // One request for the root path of the first node, without retries.
         let request = self.authenticated(Method::GET, self.url(0, &[], &[])).timeout(VALIDATION_TIMEOUT);
         let rejected = send(request).await.ok().filter(|response| response.status == 401)?;
         Some(ConfigError::new("connection.password", rejected.describe()))
@@ -145,16 +153,19 @@ impl Server {
         self.in_doubt.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Like `request`, without query parameters.
     pub(super) async fn call(&self, method: Method, path: &[&str], body: Vec<u8>) -> Result<Response> {
         self.request(method, path, body, &[]).await
     }
 
+    /// Sends a bulk request. Only conditional writes need the sequence numbers and primary terms in its response.
     pub(super) async fn bulk(&self, body: Vec<u8>, is_conditional: bool) -> Result<Response> {
         let fields = if is_conditional { CONDITIONAL_BULK_FIELDS } else { BULK_FIELDS };
         self.request(Method::POST, &["_bulk"], body, &[("filter_path", fields)]).await
     }
 
     /// Returns the first response that a retry would not change.
+    /// Each retry goes to the next node.
     pub(super) async fn request(
         &self,
         method: Method,
@@ -180,6 +191,8 @@ impl Server {
             }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
 
+            // A proxy's error or a lost response does not show whether the cluster got the request. Only a failed
+            // connect, or an error from the cluster itself, settles that.
             let may_still_run = match &outcome {
                 Ok(response) => {
                     matches!(response.status, 502 | 504) || (response.status >= 500 && response.error_type().is_empty())
@@ -195,11 +208,13 @@ impl Server {
                 Ok(response) => return Ok(response),
                 Err(error) => format!("the request has failed: {error}; check `{URL}` and `read.timeout.ms`"),
             };
+            // While attempts keep failing, the worker reports that in the task's status.
             retrying.failed(&cause);
             self.back_off(&mut retries, cause).await?;
         }
     }
 
+    /// The URL of a request to the node whose turn it is.
     fn url(&self, turn: usize, path: &[&str], query: &[(&str, &str)]) -> Url {
         let mut url = self.urls[turn % self.urls.len()].clone();
         if let Ok(mut segments) = url.path_segments_mut() {
@@ -219,11 +234,13 @@ impl Server {
         let first = self.config.millis("retry.backoff.ms");
         *retries += 1;
         let backoff = Backoff::new(first, MAX_BACKOFF.max(first));
+        // The delay doubles with each retry, and the random number adds jitter.
         tokio::time::sleep(backoff.delay(*retries as u32, Random::system().next_u64())).await;
         Ok(())
     }
 }
 
+/// Sends one request. A body that is not JSON, as from a proxy, becomes null.
 async fn send(request: reqwest::RequestBuilder) -> Result<Response, http_client::Error> {
     let mut response = request.send().await?;
     let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await?;

@@ -17,6 +17,8 @@ const MAX_CHECKED: usize = 4096;
 pub(super) struct Targets {
     config: Config,
     is_stream: bool,
+    /// The last index of each topic and the indices' UUIDs, which the task keeps in the metadata of its committed
+    /// offsets.
     pub stamps: Stamps,
     /// The indices that this task has checked.
     checked: HashSet<Text>,
@@ -38,13 +40,16 @@ impl Targets {
         }
     }
 
-    /// Call it before an operation is sent.
+    /// Notes the operation's index, and reports a topic whose keys go to several indices. Call it before an operation
+    /// is sent.
     pub(super) async fn note(&mut self, server: &Server, operation: &Operation<'_>) -> Result<()> {
         let partition = &operation.record.origin.partition;
         let index = &operation.index;
+        // A data stream is expected to roll over to new indices, and an operation like the previous one adds nothing.
         if self.is_stream || self.last.as_ref().is_some_and(|last| last.0 == *partition && last.1 == *index) {
             return Ok(());
         }
+
         if let Some(former) =
             self.stamps.target(&partition.topic).filter(|target| operation.has_key && **target != **index)
         {
@@ -52,8 +57,10 @@ impl Targets {
                 "records with keys go to {former} and to {index}, and an update or a delete reaches only one of them; \
                  route each key to one index, or set `key.ignore=true` if the records are events"
             );
+            // This warns, or stops the task if `inexact.copy.handling.mode` is `strict`.
             inexact::report_risk(&self.config, &format!("{} (several indices)", partition.topic), message)?;
         }
+
         if !self.checked.contains(index) {
             self.check(server, index, operation.has_key).await?;
         }
@@ -72,6 +79,8 @@ impl Targets {
         Ok(())
     }
 
+    /// Reports an index that has been replaced. With `has_keys`, which says that its documents' ids are keys, it also
+    /// reports an alias of several indices.
     async fn check(&mut self, server: &Server, index: &Text, has_keys: bool) -> Result<()> {
         let response = server.call(Method::GET, &[index, "_settings", "index.uuid"], Vec::new()).await?;
         if self.checked.len() >= MAX_CHECKED {
@@ -85,6 +94,7 @@ impl Targets {
                 documents stay; use one index, or set `key.ignore=true` if the records are events";
             inexact::report_risk(&self.config, &format!("{index} (alias)"), message)?;
         }
+        // The response lists the indices behind an alias under their own names, so an alias has no UUID here.
         self.stamps.set_id(&self.config, index, response.body[&**index]["settings"]["index"]["uuid"].as_str())
     }
 }

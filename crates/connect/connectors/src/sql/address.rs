@@ -63,6 +63,8 @@ impl Address {
             Dialect::Sqlite => Address::of_file(rest)?,
             _ => Address::of_server(dialect, text)?,
         };
+
+        // A key `connection.NAME` takes precedence over the URL's parameter of the same name.
         let keys = config.with_prefix("connection.").into_iter().filter(|(_, value)| !value.is_empty());
         address.parameters.extend(keys.map(|(name, value)| (name.to_lowercase(), value)));
         match UNSUPPORTED.iter().find(|name| address.parameter(name).is_some()) {
@@ -71,6 +73,8 @@ impl Address {
         }
     }
 
+    /// The address of an SQLite file. It rejects `:memory:` and URIs, because the worker must be able to check the
+    /// path.
     fn of_file(path: &str) -> Result<Address, ConfigError> {
         if path.is_empty() || path.starts_with(':') || path.starts_with("file:") || path.contains('?') {
             return Err(invalid("use jdbc:sqlite:PATH with the path of a file, without `file:` and parameters"));
@@ -79,7 +83,10 @@ impl Address {
         Ok(Address { dialect: Dialect::Sqlite, host, port: None, database: path.to_owned(), parameters })
     }
 
+    /// Parses the URL of a PostgreSQL or MySQL server. Credentials before the host become the parameters `user` and
+    /// `password`.
     fn of_server(dialect: Dialect, text: &str) -> Result<Address, ConfigError> {
+        // JDBC allows a list of hosts with commas, which is not supported.
         let url = Url::parse(text).ok().filter(|url| url.host_str().is_some_and(|host| !host.contains(',')));
         let url = url.ok_or_else(|| invalid("use jdbc:KIND://HOST[:PORT]/DATABASE[?PARAMETERS] with one host"))?;
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -94,18 +101,22 @@ impl Address {
 
     /// The `connection.*` keys and the URL's parameters that the driver does not read.
     pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+        // Validation reports an invalid URL.
         let Ok(address) = Address::parse(config) else { return Vec::new() };
         let known = match address.dialect {
             Dialect::Postgres => "user password ssl sslmode sslrootcert sslcert sslkey sslpassword currentSchema",
             Dialect::MySql => "user password sslMode useSSL requireSSL verifyServerCertificate serverSslCert",
             Dialect::Sqlite => "",
         };
+        // `connection.url` and `connection.username` also appear among the parameters, but are the connectors' own
+        // keys.
         let is_read =
             |name: &str| known.split(' ').chain(["url", "username"]).any(|option| option.eq_ignore_ascii_case(name));
         let known = if known.is_empty() { "none".to_owned() } else { known.replace(' ', ", ") };
         let report = |name: &String| {
             let key = config.properties().keys().find(|key| key.eq_ignore_ascii_case(&format!("connection.{name}")));
             // An unescaped `&` makes a part of the URL's password look like a name.
+            // So the message does not name a parameter of the URL.
             let subject = if key.is_some() { "this key" } else { "a parameter of the URL" };
             ConfigError::new(
                 key.map_or(URL_KEY, String::as_str),
@@ -113,6 +124,7 @@ impl Address {
             )
         };
         let mut found: Vec<_> = address.parameters.keys().filter(|name| !is_read(name)).map(report).collect();
+        // All unknown parameters of the URL have the same message.
         found.dedup();
         found
     }

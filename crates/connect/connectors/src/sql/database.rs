@@ -112,6 +112,7 @@ pub(super) struct Version {
 }
 
 impl Version {
+    /// Parses the text that `Display` writes, in which a trailing `?` stands for `is_recent`.
     pub(super) fn parse(stored: &str) -> Version {
         Version { text: stored.trim_end_matches('?').to_owned(), is_recent: stored.ends_with('?') }
     }
@@ -172,6 +173,7 @@ pub(super) fn postgres_literal(text: &str) -> String {
 /// The OID of a PostgreSQL table. A view has none here, because migrations replace views without a change of their rows.
 pub(super) async fn table_oid(database: &mut dyn Database, quoted_name: &str) -> Result<Option<i64>> {
     let name = postgres_literal(quoted_name);
+    // The kinds `r` and `p` are ordinary and partitioned tables.
     let sql = format!("SELECT oid FROM pg_catalog.pg_class WHERE oid = to_regclass({name}) AND relkind IN ('r', 'p')");
     Ok(available_rows(database, &sql).await?.iter().flatten().find_map(|cell| cell.to_string().parse().ok()))
 }
@@ -180,6 +182,7 @@ pub(super) async fn table_oid(database: &mut dyn Database, quoted_name: &str) ->
 pub(super) async fn all_rows(database: &mut dyn Database, sql: &str) -> Result<Vec<Row>> {
     let (sender, mut receiver) = row_channel();
     let mut rows = Vec::new();
+    // The channel is bounded, so the rows must be collected while the query runs.
     let collect = async { while receiver.recv_many(&mut rows, MAX_QUEUED_ROWS).await > 0 {} };
     tokio::join!(database.select(sql, sender), collect).0?;
     Ok(rows)

@@ -29,6 +29,8 @@ impl Violation {
             codes.iter().any(|code| error.message.ends_with(&format!(" {code})")))
                 || error.message.contains(&format!(": {sqlite} constraint failed"))
         };
+        // The five-character codes are PostgreSQL's SQLSTATEs, and the others MySQL's error numbers. 23P01 is an
+        // exclusion constraint, and 1364 a column without a default.
         match () {
             () if is(&["23505", "23P01", "1062"], "UNIQUE") => Some(Violation::Unique),
             () if is(&["23503", "1451", "1452"], "FOREIGN KEY") => Some(Violation::ForeignKey),
@@ -38,10 +40,12 @@ impl Violation {
 }
 
 impl Dialect {
+    /// Whether this build has the database's driver.
     pub(super) fn is_built(self) -> bool {
         (self != Dialect::MySql || cfg!(feature = "mysql")) && (self != Dialect::Sqlite || cfg!(feature = "sqlite"))
     }
 
+    /// The error for a database whose driver this build lacks.
     pub(super) fn left_out(self) -> ConfigError {
         let feature = if self == Dialect::MySql { "mysql" } else { "sqlite" };
         address::invalid(format!(
@@ -67,6 +71,7 @@ impl Dialect {
 
     /// Rejects a name from a record that the database would truncate or cannot store.
     pub(super) fn check_name(self, name: &str) -> Result<()> {
+        // PostgreSQL limits bytes, and MySQL characters. The limit for SQLite is the sink's own.
         let (length, limit) = match self {
             Dialect::Postgres => (name.len(), 63),
             Dialect::MySql => (name.chars().count(), 64),
@@ -92,6 +97,7 @@ impl Dialect {
     }
 
     pub(super) fn begin_write(self) -> &'static str {
+        // `IMMEDIATE` takes SQLite's write lock at once, instead of at the first write.
         if self == Dialect::Sqlite { "BEGIN IMMEDIATE" } else { "START TRANSACTION" }
     }
 
@@ -130,6 +136,7 @@ impl Dialect {
     }
 
     /// The clause that makes an insert an upsert. Both lists have quoted names, and there is at least one key.
+    /// `others` are the columns to update, and `is_primary_key` says that `keys` is the table's primary key.
     pub(super) fn on_conflict(self, keys: &[&str], others: &[&str], is_primary_key: bool) -> String {
         let assign = |names: &[&str], value: fn(&str) -> String| {
             names.iter().map(|name| format!("{name} = {}", value(name))).collect::<Vec<_>>().join(", ")
@@ -138,6 +145,8 @@ impl Dialect {
             // MySQL updates a row that any unique key matches. If that is another row, this sum overflows, and the
             // driver reports a duplicate.
             Dialect::MySql if is_primary_key => {
+                // `~0` is the largest unsigned integer, and gets 1 added if the keys differ. The sum is the condition
+                // of an assignment to the first key column, which leaves the key as it is.
                 let is_same = Vec::from_iter(keys.iter().map(|key| format!("{key} <=> VALUES({key})"))).join(" AND ");
                 let first = keys[0];
                 let rest = if others.is_empty() { &keys[1..] } else { others };
@@ -149,6 +158,7 @@ impl Dialect {
                 )
             }
             Dialect::MySql => {
+                // MySQL has no `DO NOTHING`, so a row without other columns assigns its keys.
                 let names = if others.is_empty() { keys } else { others };
                 format!(" ON DUPLICATE KEY UPDATE {}", assign(names, |name| format!("VALUES({name})")))
             }
@@ -170,12 +180,15 @@ impl Dialect {
         )
     }
 
+    /// The SQL type of a new column of this kind.
     pub(super) fn type_name(self, kind: &Kind) -> String {
         let [postgres, mysql, sqlite] = match (kind, self) {
             (Kind::Array(item), Dialect::Postgres) => return self.type_name(item) + "[]",
             (Kind::Decimal(Some((_, scale))), Dialect::MySql) => {
+                // MySQL's decimals have at most 65 digits, and at most 30 of them after the point.
                 return format!("DECIMAL(65,{})", (*scale).clamp(0, 30));
             }
+            // MySQL's BIT has at most 64 bits.
             (Kind::Bits(Some(length)), Dialect::Postgres) | (Kind::Bits(Some(length @ ..=64)), Dialect::MySql) => {
                 return format!("BIT({length})");
             }

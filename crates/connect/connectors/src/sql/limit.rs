@@ -42,6 +42,7 @@ impl Limit {
                     Limit::Characters(_) | Limit::Bytes(_) | Limit::TextBytes(_) | Limit::Padded(_) | Limit::Trimmed(_)
                 ) =>
             {
+                // So each of its elements is checked. A limit on the length applies to the whole text.
                 text.split(['{', '}', '"', ',']).any(|item| self.changes_text(item))
             }
             Value::String(text) => self.changes_text(text),
@@ -49,8 +50,10 @@ impl Limit {
         }
     }
 
+    /// Whether the database would change the value with this text.
     fn changes_text(self, text: &str) -> bool {
         match self {
+            // Any other excess causes an error, so only trailing white space can be lost silently.
             Limit::Characters(kept) => text.ends_with(char::is_whitespace) && text.chars().count() > kept,
             Limit::TextBytes(kept) => text.ends_with(char::is_whitespace) && text.len() > kept,
             Limit::Padded(length) => text.len() < length,
@@ -59,13 +62,17 @@ impl Limit {
             Limit::Bytes(1) if text.len() == 4 && text.starts_with('\\') => false,
             Limit::Bytes(kept) => text.len() > kept,
             Limit::Fraction(kept) => digits::fraction(text) > kept,
+            // `scale` is the number of digits after the point that the value needs. Zero has none, and always fits.
             Limit::Money(kept) => digits::scale(text) > Some(i64::from(kept)),
             Limit::DateFields(kept) => {
+                // An interval has PostgreSQL's form (`1 year 2 mons`) or that of ISO 8601 (`P1Y2M`). Each kept field
+                // has two spellings here, and any digit but zero after the last kept unit is lost.
                 let date = text.split('T').next().unwrap_or_default();
                 let end = ["year", "Y", "mon", "M"].into_iter().take(2 * kept).filter_map(|unit| date.find(unit)).max();
                 text.bytes().skip(end.unwrap_or(0)).any(|digit| matches!(digit, b'1'..=b'9'))
             }
             Limit::ClockFields(kept) => {
+                // The time of an interval is `HH:MM:SS` after a space, or `1H2M3S` after a `T`.
                 let clock = text.rsplit(['T', ' ']).next().filter(|_| text.contains(['T', ':'])).unwrap_or_default();
                 let mut dropped = clock.split([':', 'H', 'M']).skip(kept).flat_map(str::bytes);
                 dropped.any(|digit| matches!(digit, b'1'..=b'9'))

@@ -65,12 +65,15 @@ async fn connect(context: &ConnectorContext, access: Access) -> Result<Box<dyn D
 
 /// A failed connection as a validation error.
 fn connection_error(error: connect_api::Error) -> ConfigError {
+    // The message of a `ConfigError` gets its key as a prefix, which must not appear twice.
     ConfigError::new(URL_KEY, error.message.trim_start_matches("`connection.url`: "))
 }
 
 /// The error for a JDBC URL that only a Java driver can use. One with a placeholder is judged when it is resolved.
 fn unsupported_url(config: &Config) -> Option<ConfigError> {
     let is_literal = config.get(URL_KEY).is_some_and(|url| url.starts_with("jdbc:"));
+    // A placeholder such as `${file:…}` stands for a secret. An unknown kind of database is an error whatever it
+    // resolves to.
     let has_placeholder = config.text(URL_KEY).contains("${");
     let is_known_kind = Address::dialect(config.text(URL_KEY)).is_some();
     Address::parse(config).err().filter(|_| is_literal && !(has_placeholder && is_known_kind))

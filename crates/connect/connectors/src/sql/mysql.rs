@@ -33,9 +33,12 @@ struct MySql {
     access: Access,
 }
 
+/// Opens a connection. Any failure to connect is retriable.
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
     let mode = ssl_mode(address);
     let port = address.port.unwrap_or(3306);
+    // `prefer_socket(false)` keeps a local connection on TCP. With `client_found_rows`, an update counts the rows that
+    // it matches, even if it does not change them.
     let options = OptsBuilder::default()
         .ip_or_hostname(address.host.trim_matches(['[', ']']))
         .tcp_port(port)
@@ -50,6 +53,7 @@ pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: A
         .ssl_opts(ssl_options(&mode, address, files)?);
     let open = async {
         match Conn::new(options.clone()).await {
+            // The server has no TLS, and this mode allows plain text then.
             Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if mode == "preferred" => {
                 Conn::new(options.ssl_opts(None)).await
             }
@@ -77,6 +81,7 @@ fn ssl_mode(address: &Address) -> String {
     mode.to_lowercase().replace('_', "-")
 }
 
+/// The TLS options for an `sslMode`, in MySQL's or MariaDB's spelling. Returns `None` if TLS is disabled.
 fn ssl_options(mode: &str, address: &Address, files: &dyn FileAccess) -> Result<Option<SslOpts>> {
     let mut options = SslOpts::default();
     if let Some(path) = address.parameter("serversslcert") {
@@ -85,6 +90,7 @@ fn ssl_options(mode: &str, address: &Address, files: &dyn FileAccess) -> Result<
     }
     Ok(Some(match mode {
         "disabled" | "disable" => return Ok(None),
+        // These modes encrypt the connection, but do not verify the server.
         "preferred" | "required" | "trust" => options.with_danger_accept_invalid_certs(true),
         "verify-ca" => options.with_danger_skip_domain_validation(true),
         "verify-identity" | "verify-full" => options,
@@ -92,6 +98,7 @@ fn ssl_options(mode: &str, address: &Address, files: &dyn FileAccess) -> Result<
     }))
 }
 
+/// Decides whether an error is a record's fault, may pass with a new connection, or fails the task.
 fn classify(error: mysql_async::Error, access: Access) -> Error {
     let server = match error {
         mysql_async::Error::Server(server) => server,
@@ -100,12 +107,16 @@ fn classify(error: mysql_async::Error, access: Access) -> Error {
         mysql_async::Error::Driver(error @ DriverError::ConnectionClosed) => return Error::retriable(error),
         other => return Error::failed(other),
     };
+    // The sink recognizes some errors by the number at the end of the message.
     let message = format!("{} (error {})", server.message, server.code);
+    // The second member is the class of the SQLSTATE: 22 is invalid data, 23 a violated constraint, 45 a trigger's
+    // signal, 08 a connection error, and 40 a rolled back transaction.
     match (server.code, server.state.get(..2).unwrap_or_default()) {
         // The overflow in `Dialect::on_conflict`.
         (1690, _) if message.contains('~') => {
             Error::data("another row has the same value in a unique key (error 1062)")
         }
+        // A value is too long for its column.
         (1406, _) => Error::data(format!("{message}; make the column longer. A key's columns share 3,072 bytes")),
         // Too many columns, a long row, an invalid column name, truncation, no default, an invalid value, a check.
         (1117 | 1118 | 1166 | 1265 | 1364 | 1366 | 3819, _) | (_, "22" | "23" | "45") => Error::data(message),
@@ -120,6 +131,7 @@ fn classify(error: mysql_async::Error, access: Access) -> Error {
 }
 
 impl MySql {
+    /// The columns of a query, which is prepared but not run.
     async fn columns(&mut self, sql: &str) -> mysql_async::Result<Vec<Column>> {
         let statement = self.connection.prep(sql).await?;
         let columns = statement.columns().iter().map(column).collect();
@@ -128,11 +140,13 @@ impl MySql {
         Ok(columns)
     }
 
+    /// Sends a query's rows until they end or the receiver is dropped.
     async fn stream(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> mysql_async::Result<()> {
         let mut result = self.connection.query_iter(sql).await?;
         let is_binary: Vec<bool> =
             result.columns_ref().iter().map(|column| matches!(kind(column), Kind::Bytes | Kind::Bits(_))).collect();
         while let Some(row) = result.next().await? {
+            // The text protocol returns every value other than NULL as bytes. Text that is not UTF-8 stays bytes.
             let cell = |(value, is_binary): (mysql_async::Value, &bool)| match value {
                 mysql_async::Value::Bytes(bytes) if *is_binary => Value::Bytes(bytes.into()),
                 mysql_async::Value::Bytes(bytes) => {
@@ -141,6 +155,7 @@ impl MySql {
                 }
                 _ => Value::Null,
             };
+            // The driver's `Row::unwrap` takes the row's values. It is not that of `Option`.
             if rows.send(row.unwrap().into_iter().zip(&is_binary).map(cell).collect()).await.is_err() {
                 break;
             }
@@ -168,6 +183,8 @@ impl Database for MySql {
 
     async fn describe(&mut self, sql: &str) -> Result<Vec<Column>> {
         let columns = self.columns(sql).await.map_err(|error| classify(error, self.access))?;
+        // Only the names and the types are kept, because a query's columns need not have the constraints of their
+        // tables.
         Ok(columns.into_iter().map(|column| Column::new(&column.name, column.kind)).collect())
     }
 
@@ -191,6 +208,8 @@ impl Database for MySql {
             outcome => outcome?,
         };
         let times = row.and_then(|row| mysql_async::from_row_opt::<(i64, i64)>(row).ok());
+        // The creation time has whole seconds, so a table that replaces one from the last second may get the same
+        // version.
         Ok(times.map(|(created, now)| Version { text: created.to_string(), is_recent: (now - created).abs() <= 1 }))
     }
 
@@ -210,6 +229,7 @@ impl Database for MySql {
             outcome => outcome.map_err(|error| classify(error, self.access))?,
         };
         let is_mariadb = self.connection.server_version().0 >= FIRST_MARIADB_MAJOR;
+        // MariaDB's JSON is a text column with a check, which only the table's DDL shows.
         if is_mariadb && columns.iter().any(|column| matches!(column.limit, Some(Limit::TextBytes(_)))) {
             let cells = available_rows(self, &format!("SHOW CREATE TABLE {table}")).await?.concat();
             for column in &mut columns {
@@ -236,12 +256,14 @@ fn limit(column: &mysql_async::Column) -> Option<Limit> {
     use ColumnType::*;
     let length = column.column_length() as usize;
     let scale = column.decimals();
+    // `STRING` is CHAR or BINARY, and `VAR_STRING` is VARCHAR. The remaining text types are TEXT and its variants.
     match (kind(column), column.column_type()) {
         (Kind::Text, MYSQL_TYPE_STRING) => Some(Limit::Trimmed(length / BYTES_PER_CHARACTER)),
         (Kind::Text, MYSQL_TYPE_VAR_STRING) => Some(Limit::Characters(length / BYTES_PER_CHARACTER)),
         (Kind::Text, _) => Some(Limit::TextBytes(length / BYTES_PER_CHARACTER)),
         (Kind::Bytes, MYSQL_TYPE_STRING) => Some(Limit::Padded(length)),
         (Kind::Bytes, _) => Some(Limit::Bytes(length)),
+        // `DOUBLE(M,D)` rounds to a fixed scale, as PostgreSQL's `money` does.
         (Kind::Float | Kind::Double, _) if scale < NO_SCALE => Some(Limit::Money(scale.into())),
         _ => None,
     }
@@ -250,6 +272,7 @@ fn limit(column: &mysql_async::Column) -> Option<Limit> {
 fn kind(column: &mysql_async::Column) -> Kind {
     use ColumnType::*;
     let is_unsigned = column.flags().contains(ColumnFlags::UNSIGNED_FLAG);
+    // Connect's integers are signed, so an unsigned column needs the next wider one. BIGINT has none.
     let integer = |bits: u8| Kind::Integer(if is_unsigned { bits * 2 } else { bits });
     let digits = column.decimals();
     match column.column_type() {
@@ -268,6 +291,7 @@ fn kind(column: &mysql_async::Column) -> Kind {
         MYSQL_TYPE_DATE | MYSQL_TYPE_NEWDATE => Kind::Date,
         MYSQL_TYPE_TIME => Kind::Time(digits),
         MYSQL_TYPE_DATETIME => Kind::Timestamp { has_zone: false, digits },
+        // MySQL converts a TIMESTAMP to the session's time zone, but not a DATETIME.
         MYSQL_TYPE_TIMESTAMP => Kind::Timestamp { has_zone: true, digits },
         MYSQL_TYPE_JSON => Kind::Json,
         MYSQL_TYPE_BIT => Kind::Bits(Some(column.column_length() as usize)),

@@ -18,6 +18,7 @@ use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
 use super::limit::Limit;
 
+/// Fixes the text forms of times and bytes, and makes floats keep all their digits.
 const SESSION: &str =
     "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET bytea_output = 'hex'; SET extra_float_digits = 3";
 
@@ -26,6 +27,7 @@ struct Postgres {
     access: Access,
 }
 
+/// Opens a connection. The defaults for `sslmode` and for the database's name are those of the JDBC driver.
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
     let file = |name| address.parameter(name).map(|path| ConfiguredFile { key: URL_TLS_KEY, path });
     let tls = TlsFiles {
@@ -45,32 +47,42 @@ pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: A
         database: if address.database.is_empty() { user.to_owned() } else { address.database.clone() },
         tls: Tls::load(URL_KEY, address.parameter("sslmode").unwrap_or(default_mode), tls, files).await?,
     };
+
     let mut database = Postgres { client: endpoint.connect().await.map_err(Error::retriable)?, access };
     database.execute(SESSION, Vec::new()).await?;
     if let Some(path) = address.parameter("currentschema") {
+        // With `false`, the setting holds for the session instead of one transaction.
         database.execute("SELECT set_config('search_path', $1, false)", vec![path.into()]).await?;
     }
     Ok(Box::new(database))
 }
 
 impl Postgres {
+    /// Decides by the SQLSTATE whether an error is a record's fault, may pass with a new connection, or fails the task.
     fn error(&self, error: &tokio_postgres::Error) -> Error {
+        // An error without a SQLSTATE is not from the server, as when the connection is lost.
         let Some(code) = error.code().map(SqlState::code) else { return Error::retriable(describe(error)) };
         let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| code.starts_with(prefix));
         // After a failover, a writer may still be connected to the standby.
         let is_on_standby = code == "25006" && self.access == Access::Write;
         // An exhausted sequence and a missing partition are errors of the table, whatever the row.
+        // 2200H is the former. The latter has the code of a check violation, but names no constraint.
         let lacks_partition =
             code == "23514" && error.as_db_error().is_some_and(|details| details.constraint().is_none());
+        // A record can cause these: a row that is changed twice (21), invalid data (22), a violated constraint (23) or
+        // check option (44), an exceeded limit (54), and a trigger's exception (P0001).
         if code != "2200H" && !lacks_partition && is_in(&["21", "22", "23", "44", "54", "P0001"]) {
             Error::data(describe(error))
         } else if is_on_standby || is_in(&["08", "40", "53", "55P03", "57"]) {
+            // These are a connection error (08), a rolled back transaction (40), a lack of resources (53), a lock
+            // timeout (55P03), and a cancellation or a shutdown (57).
             Error::retriable(describe(error))
         } else {
             Error::failed(describe(error))
         }
     }
 
+    /// The columns of a query, which is prepared but not run.
     async fn columns(&self, sql: &str) -> Result<Vec<Column>, tokio_postgres::Error> {
         let statement = self.client.prepare(sql).await?;
         let columns = statement.columns().iter().map(|column| Column {
@@ -84,6 +96,7 @@ impl Postgres {
 #[async_trait]
 impl Database for Postgres {
     async fn execute(&mut self, sql: &str, parameters: Row) -> Result<u64> {
+        // Without parameters, `sql` may have several statements. This path reports no count of rows.
         if parameters.is_empty() {
             return self.client.batch_execute(sql).await.map(|()| 0).map_err(|error| self.error(&error));
         }
@@ -101,6 +114,7 @@ impl Database for Postgres {
         while let Some(message) = messages.try_next().await.map_err(|error| self.error(&error))? {
             let SimpleQueryMessage::Row(row) = message else { continue };
             let cells = (0..row.len()).map(|index| row.try_get(index).map(Value::from)).collect::<Result<_, _>>();
+            // The send fails when the receiver needs no more rows.
             if rows.send(cells.map_err(Error::failed)?).await.is_err() {
                 break;
             }
@@ -109,6 +123,8 @@ impl Database for Postgres {
     }
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
+        // For each column: its name, whether it is NOT NULL, whether it is in the primary key, and whether it or its
+        // domain has a default.
         const CONSTRAINTS: &str = "SELECT attname::text, attnotnull, EXISTS (SELECT FROM pg_catalog.pg_index
                 WHERE indrelid = attrelid AND indisprimary AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])),
                 atthasdef OR attidentity <> '' OR (SELECT typdefault IS NOT NULL FROM pg_catalog.pg_type WHERE oid = atttypid) IS TRUE
@@ -118,6 +134,7 @@ impl Database for Postgres {
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => return Ok(None),
             outcome => outcome.map_err(|error| self.error(&error))?,
         };
+
         let rows = self.client.query_typed(CONSTRAINTS, &[(&table, Type::TEXT)]).await;
         for row in rows.map_err(|error| self.error(&error))? {
             if let Some(column) = columns.iter_mut().find(|column| column.name == row.get::<_, &str>(0)) {
@@ -126,6 +143,8 @@ impl Database for Postgres {
                 column.has_default = row.get(3);
             }
         }
+
+        // The scale of `money` depends on the server's `lc_monetary`.
         for column in &mut columns {
             if let Some(Limit::Money(scale)) = &mut column.limit {
                 let row = self.client.query_typed_one("SELECT scale(1::money::numeric)", &[]).await;
@@ -136,7 +155,9 @@ impl Database for Postgres {
     }
 }
 
+/// The kind of a column. `modifier` is PostgreSQL's encoding of a declared length or precision, and -1 without one.
 fn kind(column_type: &Type, modifier: i32) -> Kind {
+    // A time without a declared precision has microseconds.
     let digits = u8::try_from(modifier).unwrap_or(6);
     match (column_type, column_type.kind()) {
         (_, types::Kind::Array(item)) => Kind::Array(Box::new(kind(item, modifier))),
@@ -170,12 +191,15 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
     }
 }
 
+/// The limit to which the server silently truncates or rounds a column's values. `modifier` is as in `kind`.
 fn limit(column_type: &Type, modifier: i32) -> Option<Limit> {
     let size = usize::try_from(modifier).ok();
     match (column_type, column_type.kind()) {
         (_, types::Kind::Array(inner) | types::Kind::Domain(inner)) => limit(inner, modifier),
+        // The modifier of a VARCHAR is its length plus 4.
         (&Type::VARCHAR, _) => size?.checked_sub(4).map(Limit::Characters),
         (&Type::NAME, _) => Some(Limit::Bytes(63)),
+        // This is the internal type `"char"`, not `char(n)`.
         (&Type::CHAR, _) => Some(Limit::Bytes(1)),
         // `table` replaces the scale by the server's.
         (&Type::MONEY, _) => Some(Limit::Money(2)),

@@ -49,10 +49,12 @@ fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
         Access::Read => OpenFlags::SQLITE_OPEN_READ_ONLY,
         Access::Write => OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE,
     };
+    // SQLite's own mutex is not needed, because a Rust mutex guards the connection.
     let mut connection = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
     // `VACUUM INTO` attaches its target too.
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
+    // Pragmas can change how the database works, so only those that the connectors read are allowed.
     connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
         AuthAction::Pragma { pragma_name: "table_xinfo" | "foreign_key_list", .. }
         | AuthAction::Pragma { pragma_name: "schema_version", pragma_value: None } => Authorization::Allow,
@@ -63,7 +65,8 @@ fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
 }
 
 impl Sqlite {
-    /// A connection would continue with a deleted file, and neither see new rows nor keep the ones that it writes.
+    /// Fails with a retriable error if the file has been deleted or replaced. A connection would continue with a
+    /// deleted file, and neither see new rows nor keep the ones that it writes.
     async fn check_file(&self) -> Result<()> {
         if file_id(&self.path).await == self.file {
             return Ok(());
@@ -71,6 +74,7 @@ impl Sqlite {
         Err(Error::retriable(format!("{} was deleted or replaced", self.path.display())))
     }
 
+    /// Runs `work` on a blocking thread, and classifies its error.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
@@ -83,6 +87,7 @@ impl Sqlite {
 
 impl Drop for Sqlite {
     fn drop(&mut self) {
+        // A statement may still be running on its blocking thread, which dropping a future does not stop.
         self.interrupt.interrupt();
     }
 }
@@ -127,6 +132,7 @@ impl Database for Sqlite {
             let mut results = statement.query([])?;
             while let Some(row) = results.next()? {
                 let cells = (0..width).map(|index| row.get_ref(index).map(cell)).collect::<Result<_, _>>()?;
+                // The send fails when the receiver needs no more rows.
                 if rows.blocking_send(cells).is_err() {
                     break;
                 }
@@ -147,10 +153,14 @@ impl Database for Sqlite {
             move |connection: &Connection| connection.query_row(VERSION, [name], |row| row.get::<_, i64>(0)).optional();
         let number = self.run(work).await?;
         let file = self.file.as_deref().unwrap_or_default();
+        // The file's id tells a replaced file from the old one. The counter changes with each DDL statement, so it is
+        // never too recent.
         Ok(number.map(|number| Version { text: format!("{file}.{number}"), is_recent: false }))
     }
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
+        // `hidden = 1` marks the hidden columns of a virtual table. Generated columns have other values, and are
+        // included.
         const COLUMNS: &str = r#"SELECT name, type, "notnull", pk FROM pragma_table_xinfo(?) WHERE hidden <> 1"#;
         self.check_file().await?;
         let name = name.name.clone();
@@ -162,6 +172,7 @@ impl Database for Sqlite {
             };
             connection.prepare(COLUMNS)?.query_map([name], column)?.collect::<Result<Vec<_>, _>>()
         };
+        // A table that does not exist has no columns.
         Ok(Some(self.run(work).await?).filter(|columns| !columns.is_empty()))
     }
 }
@@ -190,6 +201,7 @@ fn cell(value: ValueRef<'_>) -> Value {
 fn kind(declared: &str) -> Kind {
     let declared = declared.to_uppercase();
     let has = |parts: &[&str]| parts.iter().any(|part| declared.contains(part));
+    // The precision and the scale in a type such as `DECIMAL(10,2)`.
     let limits = || {
         let inner = declared.split(['(', ')']).nth(1)?;
         let (precision, scale) = inner.split_once(',').unwrap_or((inner, "0"));

@@ -28,6 +28,7 @@ pub(super) fn is_reversed(schema: Option<&Schema>, value: &Value) -> bool {
 pub(super) fn digits(little_endian: &[u8], length: Option<usize>) -> String {
     let digits: String = little_endian.iter().rev().map(|byte| format!("{byte:08b}")).collect();
     let digits = digits.trim_start_matches('0');
+    // Without a length, the number zero still needs one digit.
     "0".repeat(length.unwrap_or(1).saturating_sub(digits.len())) + digits
 }
 
@@ -40,6 +41,7 @@ pub(super) fn is_padded(digits: &str) -> bool {
 pub(super) fn number(little_endian: &[u8]) -> Option<Value> {
     let append = |number: u128, byte: &u8| Some(number.checked_mul(256)? + u128::from(*byte));
     let number = little_endian.iter().rev().try_fold(0, append)?;
+    // A number beyond 63 bits is passed as text.
     Some(i64::try_from(number).map_or_else(|_| number.to_string().into(), Value::Int64))
 }
 
@@ -47,6 +49,7 @@ pub(super) fn number(little_endian: &[u8]) -> Option<Value> {
 pub(super) fn for_mysql(little_endian: &[u8]) -> Value {
     match number(little_endian) {
         Some(number @ Value::Int64(_)) => number,
+        // So the parameter is a number if it fits, and otherwise the bytes with the highest first.
         _ => Value::Bytes(little_endian.iter().rev().copied().collect::<Bytes>()),
     }
 }

@@ -1,4 +1,8 @@
 //! Converts a record to a change of a table. A value is a struct, a map or Debezium's change event.
+//!
+//! An update's event has a TOAST placeholder instead of a large PostgreSQL value that has not changed. A new read is
+//! change capture's repair of a table: it sends all rows again and then an end record, at which the sink removes the
+//! rows that the read lacks.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -52,6 +56,7 @@ pub(super) struct Change<'a> {
     pub is_complete: bool,
     /// Whether it comes from change capture, and the sink may alter its table.
     pub may_evolve: bool,
+    /// Whether a new read of its table is due or has begun, according to the record's header.
     pub part: Option<Part>,
     /// Whether a new read replaces all rows of its table.
     pub is_mirrored: bool,
@@ -65,19 +70,22 @@ impl<'a> Change<'a> {
     pub(super) fn of(record: &'a SinkRecord, settings: &'a Settings) -> Result<Option<Change<'a>>> {
         let value = &record.record.value.value;
         let operation = operation(value);
-        let part = |name| value.get(name).unwrap_or(&Value::Null);
+        let member = |name| value.get(name).unwrap_or(&Value::Null);
+        // Debezium's operations are `c` (create), `r` (snapshot), `u` (update), `d` (delete), `t` (truncate) and `m`
+        // (message). A value without one is a plain row or a tombstone.
         let (mut action, row) = match operation {
             None if value.is_null() => (Action::Delete, value),
             None => (settings.action, value),
-            Some("d") => (Action::Delete, part("before")),
+            Some("d") => (Action::Delete, member("before")),
             Some("t") if settings.truncates => (Action::Truncate, &Value::Null),
             Some("t" | "m") => return Ok(None),
-            Some(_) => (settings.action, part("after")),
+            Some(_) => (settings.action, member("after")),
         };
 
         match settings.deletes {
             _ if action != Action::Delete => {}
             // The delete event before this tombstone has named the table.
+            // The table's name needs the event's `source`, which a tombstone lacks.
             Deletes::Apply if value.is_null() && settings.naming.needs_source() => return Ok(None),
             Deletes::Apply => {}
             Deletes::Skip => return Ok(None),
@@ -90,6 +98,7 @@ impl<'a> Change<'a> {
 
         let is_event = operation.is_some();
         let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
+        // This delete takes its key from the old row, in which some values may be invented.
         if operation == Some("d")
             && settings.key_mode == KeyMode::RecordValue
             && !row.is_null()
@@ -98,6 +107,7 @@ impl<'a> Change<'a> {
             check_old_key(&record.record, &fields)?;
         }
 
+        // A `varbit(n)` key must not be padded like a `bit(n)`, but the key's own schema may not tell them apart.
         for field in fields
             .iter_mut()
             .filter(|field| field.schema.is_none() || is_bits(field.schema) && !is_varbit(field.schema))
@@ -110,6 +120,7 @@ impl<'a> Change<'a> {
         let mut is_complete = true;
         if !matches!(action, Action::Delete | Action::Truncate) {
             is_complete = add_values(&mut fields, row, &record.record.topic, operation, settings)?;
+            // A patch updates only the columns that it has, so a TOAST value stays as it is.
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
 
@@ -125,6 +136,8 @@ impl<'a> Change<'a> {
             is_complete,
             may_evolve,
             part,
+            // The sink follows a read if the table is meant to equal its source, which depends on whether the records
+            // have keys.
             is_mirrored: settings.follows_reads(record.origin.key.is_some()),
             logged: Logged::default(),
             record: &record.record,
@@ -156,10 +169,12 @@ pub(super) fn is_truncate(record: &Record) -> bool {
     operation(&record.value.value) == Some("t")
 }
 
+/// The last header with this name as Kafka has it, before the header converter and the transforms.
 fn raw_header<'a>(record: &'a SinkRecord, name: &str) -> Option<&'a [u8]> {
     record.origin.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
 
+/// The value of a header that contains JSON.
 pub(super) fn json_header(record: &Record, name: &str) -> Option<Value> {
     let header = &record.headers.iter().find(|header| *header.key == *name)?.data.value;
     // Header converters return either the JSON text or its content.
@@ -167,6 +182,7 @@ pub(super) fn json_header(record: &Record, name: &str) -> Option<Value> {
     Some(parsed.unwrap_or_else(|| header.clone()))
 }
 
+/// Whether the source's header lists this key field as a `varbit(n)`.
 fn names_varbit_key(record: &Record, field: &str) -> bool {
     let Some(Value::Array(names)) = json_header(record, "__vltava.varbit.keys") else { return false };
     names.iter().any(|name| name.as_str() == Some(field))
@@ -179,6 +195,7 @@ pub(super) fn part_of(record: &SinkRecord) -> Option<Part> {
 
 /// Whether the record lacks the key that the sink needs, and `auto.repair` reads its table again once that has one.
 pub(super) fn awaits_key(record: &SinkRecord, settings: &Settings) -> bool {
+    // The question is whether the sink would follow the read once the records have keys, hence the `true`.
     let follows_key =
         settings.key_mode == KeyMode::RecordKey && settings.evolves_types() && settings.follows_reads(true);
     follows_key && record.record.key.value.is_null() && raw_header(record, "__vltava.auto.repair").is_some()
@@ -194,6 +211,8 @@ fn operation(value: &Value) -> Option<&str> {
     let operation = value.get("op")?.as_str().filter(|code| ["c", "r", "u", "d", "t", "m"].contains(code))?;
     let has_source = matches!(value.get("source"), Some(Value::Struct(_) | Value::Map(_)));
     let has_row = value.get("after").or(value.get("before")).is_some();
+    // A plain row can have a field `op` too. So an event also needs `source` and a row, or both rows. A truncate or a
+    // message has only `source`.
     (has_row && (has_source || value.get("after").and(value.get("before")).is_some())
         || has_source && matches!(operation, "t" | "m"))
     .then_some(operation)
@@ -217,6 +236,8 @@ fn fields_of(value: &Value) -> Option<Vec<Field<'_>>> {
     }
 }
 
+/// The fields of the primary key, from the place that `pk.mode` names. `row` is the value, or the row in a change
+/// event.
 fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings) -> Result<Vec<Field<'a>>> {
     let names = &settings.key_fields;
     let key = &record.record.key;
@@ -234,11 +255,13 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
             return Ok(names.iter().zip(values).map(field).collect());
         }
         KeyMode::RecordValue if !row.is_null() => (row, "value"),
+        // A tombstone has no row, so `record_value` falls back to the record's key.
         KeyMode::RecordKey | KeyMode::RecordValue => (&key.value, "key"),
     };
 
     let mut fields = match (fields_of(source), &names[..]) {
         (Some(fields), _) => fields,
+        // A primitive key becomes the one column that `pk.fields` names.
         (None, [name]) if place == "key" => {
             vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source), is_varbit_key: false }]
         }
@@ -253,6 +276,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         }
     };
 
+    // `pk.fields` selects the fields and gives their order.
     if !names.is_empty() {
         if place == "key" && names.len() < fields.len() {
             let message = "it names only a part of the record's key, so records with different keys can share a row";
@@ -279,6 +303,8 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
 fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
     let connector = connector_of(record);
     let key = &record.key.value;
+    // A value is doubtful if it could be invented and the record's key does not confirm it. A primitive key is compared
+    // as a whole.
     let is_doubtful = |field: &Field<'_>| {
         let default = field.schema.and_then(|schema| schema.default.as_ref());
         key.get(field.name).unwrap_or(key) != &*field.value && (is_zero(&field.value) || default == Some(&field.value))
@@ -300,6 +326,7 @@ fn is_zero(value: &Value) -> bool {
     match value {
         Value::String(text) => {
             text.bytes().all(|byte| b"0.-:Z".contains(&byte))
+                // These are a zero byte in base64, the epoch as a date, and an empty interval.
                 || ["AA==", "1970-01-01Z", "P0Y0M0DT0H0M0S"].contains(&&**text)
                 || text.starts_with("1970-01-01T00:00:00")
         }
@@ -317,6 +344,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 /// Appends the row's selected fields after the keys. Returns false if it left out a TOAST placeholder.
+/// `operation` is the `op` of a change event, and `None` for a plain row.
 fn add_values<'a>(
     fields: &mut Vec<Field<'a>>,
     row: &'a Value,
@@ -345,6 +373,7 @@ fn add_values<'a>(
             continue;
         }
 
+        // A null in a change event is the source's real value, so only a plain row gets the default.
         let default = field.schema.and_then(|schema| schema.default.as_ref());
         if let Some(default) =
             default.filter(|_| field.value.is_null() && settings.uses_defaults && operation.is_none())
@@ -380,6 +409,7 @@ pub(crate) struct Unavailable {
 impl Unavailable {
     pub(crate) fn new(text: &str) -> Unavailable {
         let mut hash: [u8; 16] = Md5::digest(text).into();
+        // These bits mark a UUID of version 3, which is based on MD5, and its standard variant.
         (hash[6], hash[8]) = (hash[6] & 0x0f | 0x30, hash[8] & 0x3f | 0x80);
         let hex = format!("{:032x}", u128::from_be_bytes(hash));
         let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-");
@@ -390,12 +420,15 @@ impl Unavailable {
         }
     }
 
+    /// Whether the value is the placeholder, in the form that the column's type gives it. An empty placeholder matches
+    /// nothing.
     pub(crate) fn matches(&self, value: &Value) -> bool {
         match value {
             _ if self.text.is_empty() => false,
             Value::String(text) => **text == self.text || self.variants.iter().any(|variant| **text == *variant),
             Value::Bytes(bytes) => *bytes == self.text.as_bytes(),
             Value::Array(items) if items.len() == 1 => self.matches(&items[0]),
+            // An array of integers has the placeholder's bytes as its items.
             Value::Array(items) => items.iter().map(Value::as_i64).eq(self.text.bytes().map(|byte| Some(byte.into()))),
             Value::Map(entries) => matches!(&entries[..], [(key, value)] if self.matches(key) && self.matches(value)),
             _ => false,
@@ -411,6 +444,7 @@ pub(super) fn shared_table(first: &str, second: &str, table: &TableName) -> Stri
 }
 
 impl Naming {
+    /// Whether the table's name depends on the `source` of a change event.
     pub(super) fn needs_source(&self) -> bool {
         self.schema_format.iter().chain([&self.table_format]).any(|format| format.contains("${source."))
     }
@@ -424,6 +458,8 @@ impl Naming {
     /// Whether all records of the record's topic go to `table`, as far as the names show.
     pub(super) fn is_only_table(&self, record: &SinkRecord, table: &TableName) -> bool {
         let topic = &*record.origin.partition.topic;
+        // A name from `source` or from a transformed topic can vary between records, unless the topic itself is named
+        // after the table.
         (!self.needs_source() && *record.record.topic == *topic) || topic.ends_with(&table.name)
     }
 
@@ -431,6 +467,7 @@ impl Naming {
     pub(super) fn check_topics(&self, topics: &[&str], dialect: Dialect) -> Result<(), ConfigError> {
         let mut owners = HashMap::new();
         for topic in topics.iter().filter(|topic| self.separates(topic)) {
+            // Without a record there is no `source`, so a format that needs one cannot be checked here.
             let Ok(table) = self.table(topic, None) else { continue };
             if let Some(other) = owners.insert(dialect.table_identity(&table), topic).filter(|other| *other != topic) {
                 return Err(ConfigError::new("topics", shared_table(other, topic, &table)));
@@ -443,12 +480,14 @@ impl Naming {
         if self.is_lower_case { name.to_ascii_lowercase() } else { name.to_owned() }
     }
 
-    /// A placeholder's value stays within one name, whatever it contains.
+    /// The table for a topic. `source` is the member of that name in a change event. A placeholder's value stays within
+    /// one name, whatever it contains.
     pub(super) fn table(&self, topic: &str, source: Option<&Value>) -> Result<TableName> {
         let expand = |format: &String| {
             let mut pieces = format.split("${");
             let mut name = pieces.next().unwrap_or_default().to_owned();
             for (placeholder, rest) in pieces.filter_map(|piece| piece.split_once('}')) {
+                // Any placeholder but `${source.…}` is `${topic}`.
                 match (placeholder.strip_prefix("source."), self.by_topic.get(topic)) {
                     (None, Some(mapped)) => name += mapped,
                     (None, None) => name += &topic.replace(self.replaced, "_"),

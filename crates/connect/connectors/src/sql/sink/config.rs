@@ -210,6 +210,7 @@ impl Settings {
         let router = |(alias, _)| {
             Some((Pattern::new(transform(alias, "regex")).ok()?, transform(alias, "replacement").to_owned()))
         };
+
         let mut settings = Settings {
             time_unit: match config.text("integer.time.unit") {
                 "seconds" => TimeUnit::Nanos(1_000_000_000),
@@ -245,6 +246,7 @@ impl Settings {
                 _ => KeyMode::None,
             },
             key_fields: list("pk.fields"),
+            // Unset, the key makes a delete an invalid record, except under Debezium's class name.
             deletes: match config.get("delete.enabled") {
                 Some("true") => Deletes::Apply,
                 None if !is_debezium => Deletes::Reject,
@@ -264,6 +266,7 @@ impl Settings {
             routers: transforms().filter(|(_, class)| class.ends_with("RegexRouter")).filter_map(router).collect(),
             has_other_router: transforms()
                 .any(|(_, class)| class.contains("Router") && !class.ends_with("RegexRouter")),
+            // Only these two transforms are known to keep every row.
             may_drop_rows: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
                 || !transforms().all(|(_, class)| {
                     ["RegexRouter", "ExtractNewRecordState"].iter().any(|name| class.ends_with(name))
@@ -271,6 +274,7 @@ impl Settings {
             database: digest(config.text("connection.url").split('?').next().unwrap_or_default()),
             warnings: config.warnings().clone(),
         };
+
         if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {
             settings.key_fields = ["__connect_topic", "__connect_partition", "__connect_offset"].map(Into::into).into();
         }
@@ -283,6 +287,7 @@ impl Settings {
     }
 
     /// Whether the table of such records is meant to equal their source. Others keep a history, or deleted rows.
+    /// `has_key` says whether the records have keys. A table without a key can mirror only a source without one.
     pub(super) fn mirrors_source(&self, has_key: bool) -> bool {
         !self.routes_by_content
             && match self.key_mode {
@@ -294,16 +299,19 @@ impl Settings {
             }
     }
 
-    /// Whether the sink notes the rows of a new read, and waits at its end.
+    /// Whether the sink notes the rows of a new read, and waits at its end. In a new read, change capture sends all
+    /// rows of a table again, and the sink then removes the others.
     pub(super) fn follows_reads(&self, has_key: bool) -> bool {
         self.mirrors_source(has_key) && !self.has_other_router
     }
 
     /// Whether the sink gives the columns of captured tables their sources' types.
     pub(super) fn evolves_types(&self) -> bool {
+        // SQLite cannot alter a column's type.
         self.creates_tables && self.adds_columns && self.dialect != Dialect::Sqlite
     }
 
+    /// Rejects a `pk.mode` that does not give the key which the other settings need.
     fn check(&self) -> Result<(), ConfigError> {
         let (key, message) = match self.key_mode {
             KeyMode::None if self.action != Action::Insert => ("pk.mode", "upserts and updates need a primary key"),
@@ -320,9 +328,11 @@ impl Settings {
 }
 
 impl Naming {
+    /// Parses `table.name.format` and the keys that adjust the names of tables.
     fn new(config: &Config, dialect: Dialect, is_debezium: bool) -> Result<Naming, ConfigError> {
         let invalid = |message: &str| ConfigError::new("table.name.format", message);
         // Only dots outside of placeholders separate names.
+        // So a NUL stands in for the dots of the placeholders during the split.
         let hide_dot = |format: String, name: &&str| format.replace(name, &name.replace('.', "\0"));
         let format = PLACEHOLDERS.iter().fold(config.text("table.name.format").to_owned(), hide_dot);
         let mut parts: Vec<String> = format.split('.').map(|part| part.replace('\0', ".")).collect();
@@ -331,6 +341,8 @@ impl Naming {
         if parts.iter().any(|part| without_placeholders(part).contains("${")) {
             return Err(invalid(&format!("the placeholders are {}", PLACEHOLDERS.join(", "))));
         }
+
+        // In PostgreSQL, a database's name may come first. It is ignored, because the connection selects the database.
         let max_parts = match dialect {
             Dialect::Postgres => 3,
             Dialect::MySql => 2,
@@ -339,6 +351,7 @@ impl Naming {
         if parts.len() > max_parts || parts.iter().any(String::is_empty) {
             return Err(invalid("use NAME, or SCHEMA.NAME in PostgreSQL and MySQL"));
         }
+
         let pair = |entry: &str| entry.split_once(':').map(|(topic, name)| (topic.to_owned(), name.to_owned()));
         let by_topic: Option<_> = config.list("topics.to.tables.mapping").into_iter().map(pair).collect();
         Ok(Naming {
@@ -350,6 +363,7 @@ impl Naming {
                 (false, true) => &['.'],
                 (false, false) => &[],
             },
+            // The sink always quotes names, so it imitates how PostgreSQL folds an unquoted one.
             is_lower_case: dialect == Dialect::Postgres
                 && (config.text("quote.sql.identifiers") == "never"
                     || is_debezium && !config.flag("quote.identifiers")),

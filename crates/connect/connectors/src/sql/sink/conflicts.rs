@@ -32,6 +32,7 @@ pub(super) struct Conflict {
     pub offset: i64,
     pub since: Instant,
     pub error: Error,
+    /// Whether the outdated version of its row has been deleted, to free that row's unique values.
     is_vacated: bool,
 }
 
@@ -39,6 +40,7 @@ pub(super) struct Conflict {
 #[derive(Clone, Default)]
 pub(super) struct Conflicts(BTreeMap<(String, String), Arc<Conflict>>);
 
+/// The table and the key of a row. The key's debug text stands in for its values, so that the map can order it.
 fn id(operation: &Operation, key: &[Value]) -> (String, String) {
     (operation.table.quoted_name.clone(), format!("{key:?}"))
 }
@@ -66,13 +68,17 @@ impl Conflicts {
     }
 
     /// An operation that lacks TOAST values, with those of its row's waiting change, which the table does not have yet.
+    /// An update omits a large PostgreSQL value (TOAST) that it has not changed. Returns `None` if the operation is
+    /// complete, or if no waiting change can add to it.
     pub(super) fn complete(&self, operation: &Operation) -> Option<Operation> {
         let earlier = &(!operation.is_complete).then(|| self.of(operation))??.operation;
         if earlier.action == Action::Delete {
             return None;
         }
+
         let mut merged = Operation { is_complete: earlier.is_complete, ..operation.clone() };
         for (position, value) in earlier.columns.iter().zip(&earlier.parameters) {
+            // The table may have been altered between the two changes, so the columns are matched by name.
             let position = find_column(&operation.table.columns, &earlier.table.columns[*position].name);
             if let Some(position) = position.filter(|position| !operation.columns.contains(position)) {
                 merged.columns.push(position);
@@ -80,12 +86,17 @@ impl Conflicts {
             }
         }
         if matches!(operation.old_row, OldRow::SameKey) {
+            // With the earlier values added, the operation can take the earlier one's action, such as an upsert instead
+            // of a patch.
             merged.action = earlier.action;
         }
         Some(merged)
     }
 
+    /// Makes a rejected operation wait. It replaces the waiting change of the same row, and keeps that one's offset and
+    /// waiting time.
     pub(super) fn hold(&mut self, operation: &Operation, record: &SinkRecord, error: Error) {
+        // Offsets of different partitions cannot be compared.
         let earlier = self.of(operation).filter(|earlier| earlier.record.origin.partition == record.origin.partition);
         let conflict = Conflict {
             offset: earlier.map_or(record.origin.offset, |earlier| earlier.offset.min(record.origin.offset)),
@@ -106,6 +117,7 @@ impl Conflicts {
             } else if operation.action == Action::Truncate {
                 self.0.retain(|(table, _), _| *table != operation.table.quoted_name);
             }
+            // A key update replaces the changes of both its keys.
             self.0.remove(&id(operation, operation.key()));
             self.0.remove(&id(operation, old_key(operation)));
         }
@@ -141,6 +153,7 @@ impl Conflicts {
         for conflict in self.0.values_mut().filter(|conflict| is_due(conflict)) {
             Arc::make_mut(conflict).is_vacated = true;
             let mut delete = Operation { action: Action::Delete, ..conflict.operation.clone() };
+            // A delete needs only the key, whose columns come first.
             delete.columns.truncate(delete.key_count);
             delete.parameters.truncate(delete.key_count);
             deletes.push(delete);

@@ -18,6 +18,7 @@ use super::literals;
 use crate::sql::database::Kind;
 use crate::sql::dialect::Dialect;
 
+/// The lengths of these units in nanoseconds.
 const MICRO: i128 = 1000;
 const MILLI: i128 = 1_000_000;
 const DAY: i128 = 86_400_000 * MILLI;
@@ -34,6 +35,7 @@ const CYCLE: i128 = 146_097 * DAY;
 const USUAL_YEARS: RangeInclusive<i128> = -719_160 * DAY..=2_932_000 * DAY;
 
 /// The column type for one of Avro's or Debezium's logical types, and the nanoseconds in a unit of its number.
+/// The unit is 0 for a type that is no time.
 fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
     let timestamp = |has_zone| Kind::Timestamp { has_zone, digits: 6 };
     let of_avro = || schema.parameter("logicalType");
@@ -63,6 +65,7 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
     if let Some(schema) = schema {
         return Some(match (named_type(schema), schema.logical(), &schema.kind) {
             (Some((kind, _)), ..) => kind,
+            // The schema gives only the scale. 65 is MySQL's largest precision.
             (_, Some(Logical::Decimal(scale)), _) => Kind::Decimal(Some((65, scale))),
             (_, Some(Logical::Date), _) => Kind::Date,
             (_, Some(Logical::Time), _) => Kind::Time(6),
@@ -77,12 +80,15 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
             (.., Type::String) => Kind::Text,
             (.., Type::Bytes) => Kind::Bytes,
             (.., Type::Array(item)) => match column_kind(Some(item), value)? {
+                // An array of nested values becomes one JSON value. Only Debezium's own JSON strings form an array of
+                // JSON.
                 Kind::Json | Kind::Array(_) if item.name.as_deref() != Some("io.debezium.data.Json") => Kind::Json,
                 item => Kind::Array(Box::new(item)),
             },
             (.., Type::Map(..) | Type::Struct(_)) => Kind::Json,
         });
     }
+    // Without a schema, later records may have larger values, so numbers get the widest type.
     Some(match value {
         Value::Null => return None,
         Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Int64(_) => Kind::Integer(64),
@@ -145,6 +151,7 @@ impl Converter<'_> {
     }
 
     /// Whether the database rounds a parameter, which it does without an error.
+    /// `value` is the record's value, and `parameter` what has been made of it for a column of this `kind`.
     fn rounds(&self, value: &Value, parameter: &Value, kind: &Kind) -> bool {
         let is_sqlite = self.settings.dialect == Dialect::Sqlite;
         let text = || parameter.as_str().map_or_else(|| Cow::Owned(parameter.to_string()), Cow::Borrowed);
@@ -152,6 +159,8 @@ impl Converter<'_> {
             (_, Value::Null) | (Kind::Float | Kind::Double, Value::Float32(_)) | (Kind::Double, Value::Float64(_)) => {
                 false
             }
+            // `fits` says whether the digits survive the float. `scale` and `fraction` count the digits after the
+            // point.
             (Kind::Float, _) => !digits::fits::<f32>(&text()),
             (Kind::Double, _) => !digits::fits::<f64>(&text()),
             (Kind::Integer(_), _) if parameter.as_i64().is_some() => false,
@@ -165,6 +174,7 @@ impl Converter<'_> {
             (Kind::Time(kept) | Kind::Timestamp { digits: kept, .. }, _) => {
                 digits::fraction(&text()) > usize::from(*kept)
             }
+            // A date column drops a time of day other than midnight.
             (Kind::Date, Value::String(text)) => text.split_once(['T', ' ']).is_some_and(|(_, time)| {
                 time.contains(':') && (!time.starts_with("00:00:00") || digits::fraction(time) > 0)
             }),
@@ -172,8 +182,11 @@ impl Converter<'_> {
         }
     }
 
+    /// Converts a value to the form that a column of this kind takes: null, text, bytes, an int64 or a float64.
     fn convert(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Value> {
         let is_postgres = self.settings.dialect == Dialect::Postgres;
+        // PostgreSQL has its own text for infinite values and for years outside 1 to 9999, so those come before other
+        // times.
         if is_postgres && let Some(text) = literals::infinity(value, kind, self.is_event) {
             return Ok(text.into());
         }
@@ -190,6 +203,7 @@ impl Converter<'_> {
 
         Ok(match (kind, value) {
             (_, Value::Null) => Value::Null,
+            // Text that is JSON already is passed on. Any other value is encoded as JSON.
             (Kind::Json, Value::String(_)) if matches!(schema.and_then(named_type), Some((Kind::Json, _))) => {
                 value.clone()
             }
@@ -209,6 +223,7 @@ impl Converter<'_> {
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => {
                     let digits = bits::digits(&bytes, *length);
+                    // A `varbit` value has its own length, so padding it to the column's length changes it.
                     if is_varbit(schema) && bits::is_padded(&digits) {
                         self.has_rounded.set(true);
                     }
@@ -217,6 +232,7 @@ impl Converter<'_> {
                 false => bits::for_mysql(&bytes),
             },
             (Kind::Text, Value::Bytes(bytes)) if is_bits(schema) => {
+                // The declared length of a `varbit(n)` is only its maximum, so it gets no padding.
                 let length = schema.filter(|_| !is_varbit(schema)).and_then(bits::declared_length);
                 bits::digits(bytes, length).into()
             }
@@ -231,6 +247,8 @@ impl Converter<'_> {
                 Value::Bytes([&srid.to_le_bytes()[..], &wkb[..]].concat().into())
             }
             (Kind::PostGis, _) if let Some((srid, wkb)) = spatial(value) => match srid {
+                // The SRID identifies the coordinate system, and 0 means none. WKB is the well-known binary form of a
+                // geometry.
                 0 => hex(&wkb).into(),
                 _ => format!("SRID={srid};{}", hex(&wkb)).into(),
             },
@@ -239,6 +257,7 @@ impl Converter<'_> {
                 let is_micros = self.is_event || schema.and_then(named_type).is_some();
                 let unit = if is_micros { MICRO } else { self.unit(number, kind)? };
                 // Before version 15, PostgreSQL reads only 32 bits of microseconds.
+                // So the interval is passed as hours, minutes and seconds.
                 self.clock(i128::from(number) * unit)
             }
             (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
@@ -251,6 +270,7 @@ impl Converter<'_> {
             (Kind::Text, Value::Boolean(_)) => value.to_string().into(),
             (_, Value::Decimal(decimal)) => decimal.to_string().into(),
             (_, Value::Boolean(flag)) => Value::Int64((*flag).into()),
+            // Going through text keeps the decimal digits, whereas a cast would turn 0.1 into 0.10000000149.
             (_, Value::Float32(number)) => self.float(number.to_string().parse().unwrap_or(f64::NAN))?,
             (_, Value::Float64(number)) => self.float(*number)?,
             (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
@@ -261,6 +281,7 @@ impl Converter<'_> {
     /// The bytes of a string for a binary column. JSON without a schema has bytes as base64.
     fn binary(&self, schema: Option<&Schema>, text: &Text) -> Result<Bytes> {
         let (bytes, name) = match self.settings.binary_format {
+            // With a schema, the string is real text, and is stored as UTF-8.
             BinaryFormat::Unknown if schema.is_some() => return Ok(text.clone().into_bytes()),
             BinaryFormat::Unknown if self.may_be_hex(text) => {
                 return Err(Error::data(
@@ -288,6 +309,7 @@ impl Converter<'_> {
     /// A decimal that JSON without a schema has as base64, or `None` for other text. The JSON has lost its scale.
     fn base64_decimal(&self, text: &str, kind: &Kind) -> Result<Option<Decimal>> {
         let format = self.settings.decimal_format;
+        // `Infinity` happens to be valid base64.
         if format == DecimalFormat::Number || text.is_empty() || text == "Infinity" {
             return Ok(None);
         }
@@ -314,6 +336,7 @@ impl Converter<'_> {
         }
     }
 
+    /// The parameter for a float, which may be a value that the database cannot store.
     fn float(&self, number: f64) -> Result<Value> {
         match self.settings.dialect {
             Dialect::MySql if !number.is_finite() => Err(Error::data("MySQL cannot store NaN or infinity")),
@@ -323,6 +346,8 @@ impl Converter<'_> {
         }
     }
 
+    /// Reads a value as a date or a time, by its logical type or else by the column's `kind`. Returns `None` if it is
+    /// none, or is to be stored as it is.
     fn temporal(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Option<Temporal>> {
         let number = match value {
             Value::Date(days) => return Ok(Some(Temporal::Date(i128::from(*days) * DAY))),
@@ -332,9 +357,12 @@ impl Converter<'_> {
             _ if let Some(number) = value.as_i64() => number,
             _ => return Ok(None),
         };
+
         let scaled = |unit: i128| i128::from(number) * unit;
+        // Debezium writes a date as an int32 of days, so in a change event any such number counts as days.
         let is_days = number.unsigned_abs() < MAX_DAYS || self.is_event && i32::try_from(number).is_ok();
         Ok(Some(match (schema.and_then(named_type), kind) {
+            // A numeric column gets the number unchanged.
             (_, Kind::Integer(_) | Kind::Decimal(_)) => return Ok(None),
             (Some((Kind::Date, unit)), _) => Temporal::Date(scaled(unit)),
             (Some((Kind::Time(_), unit)), _) => Temporal::Time(scaled(unit)),
@@ -344,6 +372,7 @@ impl Converter<'_> {
             (_, Kind::Time(_)) => Temporal::Time(scaled(self.unit(number, kind)?)),
             (_, Kind::Date | Kind::Timestamp { .. }) => {
                 let nanos = scaled(self.unit(number, kind)?);
+                // Debezium writes a timestamp as a number only if it has no zone.
                 if self.is_event { Temporal::Civil(nanos) } else { Temporal::Instant(nanos) }
             }
             _ => return Ok(None),
@@ -353,15 +382,18 @@ impl Converter<'_> {
     /// The nanoseconds in a unit of a number without a logical type. A guess uses its size and the column's precision.
     fn unit(&self, number: i64, kind: &Kind) -> Result<i128> {
         let size = number.unsigned_abs();
+        // Debezium writes microseconds for a column with more than three digits after the seconds.
         let is_fine = self.is_event && matches!(kind, Kind::Time(4..) | Kind::Timestamp { digits: 4.., .. });
         Ok(match (self.settings.time_unit, kind) {
             (TimeUnit::Nanos(unit), _) => unit,
+            // Zero is the same in every unit.
             (TimeUnit::Unknown, _) if number != 0 => {
                 return Err(Error::data(
                     "the number has no unit of time; use Avro or JSON with schemas, or set integer.time.unit to \
                      `seconds`, `milliseconds`, `microseconds`, `nanoseconds` or `guess`",
                 ));
             }
+            // The remaining arms guess. A time of day cannot have more milliseconds than a day has.
             (_, Kind::Interval) => MICRO,
             (_, Kind::Time(_)) if size > 86_400_000 || is_fine => MICRO,
             _ if size < MAX_USUAL_MS || size < MAX_MS && !is_fine => MILLI,
@@ -381,7 +413,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Sessions run in UTC, so text for a column with a zone needs no offset.
+    /// The parameter for a date or a time, or `None` if its year is out of range. Sessions run in UTC, so text for a
+    /// column with a zone needs no offset.
     fn format(&self, temporal: Temporal, value: &Value, kind: &Kind) -> Option<Value> {
         let calendar = |nanos: i128| {
             let seconds = nanos.div_euclid(1000 * MILLI).try_into().ok()?;
@@ -389,26 +422,32 @@ impl Converter<'_> {
         };
         let zone = &self.settings.zone;
         let has_zone = matches!(kind, Kind::Timestamp { has_zone: true, .. });
+
         // A distant date is converted as the same day of a nearer cycle, which the calendar library supports.
         let (Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos) | Temporal::Time(nanos)) =
             temporal;
         let is_distant = self.settings.dialect == Dialect::Postgres && !USUAL_YEARS.contains(&nanos);
+        // Two cycles remain, so that the nearer day is 800 to 1200 years from 1970 and on the same side of it.
         let cycles = if is_distant { nanos / CYCLE - 2 * nanos.signum() } else { 0 };
         let near = nanos - cycles * CYCLE;
+
         let time = match (temporal, kind) {
             // Confluent's sink stores milliseconds in SQLite's NUMERIC columns.
             (_, Kind::Integer(_) | Kind::Decimal(_)) => {
                 return value.as_i64().or((nanos / MILLI).try_into().ok()).map(Value::Int64);
             }
             (Temporal::Time(nanos), _) => return Some(self.clock(nanos)),
+            // A column without a zone holds local time in `db.timezone`.
             (Temporal::Instant(_), _) if !has_zone && *zone != TimeZone::UTC => {
                 zone.to_datetime(Timestamp::from_nanosecond(near).ok()?)
             }
+            // A value without a zone is local time in `db.timezone`, and this column needs it in UTC.
             (Temporal::Civil(_) | Temporal::Date(_), _) if has_zone && *zone != TimeZone::UTC => {
                 TimeZone::UTC.to_datetime(zone.to_timestamp(calendar(near)?).ok()?)
             }
             _ => calendar(near)?,
         };
+
         let pattern = match (kind, temporal) {
             (Kind::Time(_), _) => "%H:%M:%S%.f",
             (Kind::Timestamp { .. }, _) => "%Y-%m-%d %H:%M:%S%.f",
@@ -416,16 +455,20 @@ impl Converter<'_> {
             _ => "%Y-%m-%d %H:%M:%S%.f",
         };
         let is_clock = matches!(kind, Kind::Time(_));
+        // A date column loses the time of day, and a time column the date.
         if *kind == Kind::Date && time.time() != EPOCH.time() || is_clock && time.date() != EPOCH.date() {
             self.has_rounded.set(true);
         }
+
         let text = time.strftime(pattern).to_string();
+        // The four digits of the nearer year are replaced by the real year.
         Some(match is_distant && !is_clock {
             true => literals::with_year(i128::from(time.year()) + 400 * cycles, text.get(4..)?).into(),
             false => text.into(),
         })
     }
 
+    /// A time or a duration as `HH:MM:SS.ffffff`. Digits below a microsecond are lost, which counts as rounding.
     fn clock(&self, nanos: i128) -> Value {
         if nanos % MICRO != 0 {
             self.has_rounded.set(true);
@@ -437,6 +480,7 @@ impl Converter<'_> {
     fn array(&self, schema: Option<&Schema>, items: &[Value], kind: &Kind) -> Result<String> {
         let schema = schema.and_then(|schema| if let Type::Array(item) = &schema.kind { Some(item) } else { None });
         let element = |item: &Value| {
+            // A nested array is a further dimension, unless the items are JSON.
             if let (Value::Array(inner), false) = (item, *kind == Kind::Json) {
                 return self.array(schema, inner, kind);
             }

@@ -2,6 +2,9 @@
 //!
 //! A column loses NOT NULL when the records need that. Keys and [types](super::retype) change only for a table that the
 //! connector reads again or has reported, because only that read makes the earlier rows right. SQLite cannot alter either.
+//!
+//! In such a read, change capture sends all rows of the table again. At its end, a sweep removes the other rows.
+//! `Stage::Pending` means that a read is due or running, and `Stage::Emptied` that one has left the table without rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +28,9 @@ use crate::sql::dialect::Dialect;
 const INDEX_PREFIX: &str = "vltava_key_";
 /// After this time the batch is retried, so that the status shows the wait.
 const KEY_LOCK_TIMEOUT_SECONDS: u32 = 60;
+/// MySQL's error for a table that is skipped because DDL is changing it.
 const CONCURRENT_DDL: &str = "(error 1684)";
+/// The header in which change capture lists the earlier names of renamed columns.
 const FORMER_NAMES: &str = "__vltava.former.names";
 
 /// What a column needs.
@@ -46,7 +51,7 @@ pub(super) fn former_names(change: &Change<'_>, name: &str) -> Option<Value> {
     json_header(change.record, FORMER_NAMES)?.get(name).cloned()
 }
 
-/// The first column that cannot take the change.
+/// The alteration for the first column that cannot take the change, if the sink may alter the table.
 pub(super) fn alteration<'a>(
     columns: &'a [Column],
     change: &Change<'_>,
@@ -59,6 +64,7 @@ pub(super) fn alteration<'a>(
         return None;
     }
 
+    // A column that the change lacks also gets NULL, unless it has a default or the change only updates some columns.
     let needs_null =
         |column: &&Column| match change.fields.iter().find(|field| field.name.eq_ignore_ascii_case(&column.name)) {
             Some(field) => field.value.is_null(),
@@ -68,6 +74,7 @@ pub(super) fn alteration<'a>(
         return Some(Alteration::AllowNull(column));
     }
 
+    // MySQL's TIME can be negative or longer than a day, which PostgreSQL can store only as an interval.
     let has_duration = |column: &&Column| {
         change
             .fields
@@ -88,6 +95,7 @@ impl Alteration<'_> {
         column
     }
 
+    /// The `ALTER TABLE` statement. For MySQL, this first reads the table's present definition.
     pub(super) async fn statement(
         &self,
         database: &mut dyn Database,
@@ -126,6 +134,7 @@ impl Alteration<'_> {
             }
             (Alteration::Retype(_, kind), _) => {
                 // The key's other strings may have to become shorter.
+                // MySQL limits the bytes of a key, and `KeyTypes` divides them equally among its strings.
                 let mut columns = database.table(table).await?.unwrap_or_default();
                 columns.retain(|other| other.is_key && column.is_key && other.name != column.name);
                 columns.push(Column { kind: kind.clone(), ..column.clone() });
@@ -169,7 +178,7 @@ struct UniqueIndex {
     columns: Vec<String>,
 }
 
-/// By name.
+/// The table's unique indexes by name, including its primary key.
 async fn unique_indexes(
     database: &mut dyn Database,
     table: &TableName,
@@ -186,6 +195,7 @@ async fn unique_indexes(
             all_rows(database, &sql).await?
         }
         Dialect::MySql => mysql_index_columns(database, table).await?,
+        // The sink never changes a key in SQLite.
         Dialect::Sqlite => return Ok(BTreeMap::new()),
     };
 
@@ -220,6 +230,7 @@ async fn mysql_index_columns(database: &mut dyn Database, table: &TableName) -> 
     Ok(unique.collect())
 }
 
+/// The statement that drops an index. In PostgreSQL, a primary key is a constraint.
 fn drop_index(table: &TableName, name: &str, index: &UniqueIndex, dialect: Dialect) -> String {
     let quoted = dialect.table(table);
     match (dialect, index.is_primary) {
@@ -243,11 +254,14 @@ pub(super) async fn follow_key(
     let lock = (settings.dialect == Dialect::MySql).then(|| key_lock(&change.table));
     if let Some(lock) = &lock {
         let cells = available_rows(database, &format!("SELECT GET_LOCK({lock}, {KEY_LOCK_TIMEOUT_SECONDS})")).await?;
+        // `GET_LOCK` returns 1 once it has the lock. A server without the function returns no row, and the task
+        // continues without the lock.
         if cells.concat().first().is_some_and(|cell| cell.as_str() != Some("1")) {
             return Err(Error::retriable("another task is still changing the table's key"));
         }
     }
 
+    // An error is returned only after the lock has been released.
     let mut outcome = replace_key(database, columns, change, settings).await;
     // No sweep follows that could make the new key the primary one.
     if let (Ok(fits), Stage::Emptied) = (&outcome, change.logged.stage) {
@@ -263,10 +277,13 @@ pub(super) async fn follow_key(
 
 /// An expression for the name of a table's lock. The names are those of the whole server.
 fn key_lock(table: &TableName) -> String {
+    // A hexadecimal literal needs no escaping, and the hashes keep the name within MySQL's limit on its length.
     let schema = table.schema.as_deref().map_or("DATABASE()".to_owned(), |name| format!("x'{}'", hex(name.as_bytes())));
     format!("CONCAT('{INDEX_PREFIX}{}', CRC32({schema}))", digest(&table.name))
 }
 
+/// Does the work of `follow_key`, and has the same result. It creates an interim unique index on the change's key, and
+/// drops the old key. `finish_key` later makes that index the primary key.
 async fn replace_key(
     database: &mut dyn Database,
     columns: &[Column],
@@ -282,12 +299,18 @@ async fn replace_key(
 
     let indexes = unique_indexes(database, &change.table, dialect).await?;
     let has_interim = indexes.iter().any(|(name, index)| is_interim(name, index));
+    // An upsert by the change's key works only if a unique index has exactly its columns.
     let is_usable = indexes.values().any(is_wanted);
+    // `change.part` is the record's mark: a read is due, the new key has been reported, or the record belongs to the
+    // read with an id.
     let is_in_read = change.part.and_then(Part::id).is_some() || change.logged.stage == Stage::Emptied;
     // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
     let is_announced =
         is_in_read || change.part.is_some() || key.iter().any(|field| former_names(change, field.name).is_some());
+    // The key stays if nothing has announced a new one, if this is a late change from before the interim key, or if the
+    // table already has the key that is needed.
     if !is_announced || (has_interim && !is_usable && !is_in_read) || (is_usable && !has_interim) {
+        // A change without a usable index is skipped only if a read will write its row.
         return Ok(is_usable || !(has_interim || change.logged.stage == Stage::Pending));
     }
 
@@ -314,6 +337,7 @@ async fn replace_key(
         let names = Vec::from_iter(key.iter().map(|column| dialect.quote(&column.name))).join(", ");
         // The source has at most one of the rows that share a new key, and the read writes that one again.
         if change.is_mirrored && change.part.is_some_and(|part| part != Part::Reported) {
+            // MySQL cannot select from the table that it deletes from, except through a derived table.
             let shared = format!("SELECT {names} FROM {table} GROUP BY {names} HAVING COUNT(*) > 1");
             statements.push(format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM ({shared}) q)"));
         }
@@ -340,6 +364,7 @@ async fn replace_key(
 
     // The strings that have left the key need no limit.
     let was_key = |column: &&Column| old.iter().any(|(_, index)| index.columns.contains(&column.name));
+    // `has_own_length` says that the sink has chosen the length, so one that a user has chosen stays.
     let former = Vec::from_iter(columns.iter().filter(was_key).map(|column| Column { is_key: true, ..column.clone() }));
     let former_types = KeyTypes::new(database, &former, dialect);
     let freed =
@@ -355,6 +380,8 @@ async fn replace_key(
 }
 
 /// For PostgreSQL, the statement that creates the index of a new key again once the column `new` has replaced `old`.
+/// The interim index of a new key covers `old`, and is dropped with that column. Returns `None` if there is no such
+/// index.
 pub(super) async fn key_after_rename(
     database: &mut dyn Database,
     table: &TableName,
@@ -376,6 +403,7 @@ pub(super) async fn key_after_rename(
 pub(super) async fn finish_key(database: &mut dyn Database, table: &TableName, dialect: Dialect) -> Result<()> {
     let indexes = unique_indexes(database, table, dialect).await?;
     let interim = indexes.iter().find(|(name, _)| name.starts_with(INDEX_PREFIX));
+    // There is nothing to do without an interim index, or if the table has a primary key.
     let Some((name, index)) = interim.filter(|_| indexes.values().all(|index| !index.is_primary)) else {
         return Ok(());
     };

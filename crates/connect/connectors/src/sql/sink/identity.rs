@@ -31,6 +31,7 @@ struct Extent {
 }
 
 impl Extent {
+    /// Counts the table's first rows, and reads its largest key.
     /// `None` if the user lacks SELECT.
     async fn read(table: &Table, database: &mut dyn Database, dialect: Dialect) -> Result<Option<Extent>> {
         let name = &table.quoted_name;
@@ -41,13 +42,15 @@ impl Extent {
             }
             _ => "NULL".to_owned(),
         };
+        // The limit keeps the count cheap in a large table.
         let sql = format!("SELECT COUNT(*), {largest} FROM (SELECT 1 FROM {name} LIMIT {MAX_COUNTED_ROWS}) q");
         let rows = available_rows(database, &sql).await?;
         let number = |index: usize| rows.first()?.get(index)?.to_string().parse::<i64>().ok();
         Ok(number(0).map(|rows| Extent { rows, largest_key: number(1) }))
     }
 
-    /// If the sink removes rows, another task may have done so since `earlier`. Then only an empty table counts.
+    /// Whether the table has lost rows since `earlier`. If the sink removes rows, another task may have done so
+    /// meanwhile. Then only an empty table counts.
     fn is_below(self, earlier: Extent, removes_rows: bool) -> bool {
         let has_smaller_key = self.largest_key.zip(earlier.largest_key).is_some_and(|(now, before)| now < before);
         if removes_rows { self.rows == 0 && earlier.rows > 0 } else { self.rows < earlier.rows || has_smaller_key }
@@ -81,6 +84,7 @@ impl Mark {
 }
 
 /// The database's hash and the quoted name of the table in the metadata of a committed offset.
+/// The hash is that of the connection's URL, and is `None` in the form `MARK:NAME`.
 pub(super) fn table_in(metadata: &str) -> Option<(Option<&str>, &str)> {
     let (mark, name) = metadata.split_once(PREFIX)?.1.split_once(':')?;
     Some((mark.split_once('@').map(|(_, database)| database), name))
@@ -97,6 +101,7 @@ struct Identity {
 pub(super) struct Identities(HashMap<Arc<str>, Identity>);
 
 impl Identities {
+    /// Takes the table's identity from a committed offset. What the task has seen itself is newer, and stays.
     pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
         if let Some((mark, name)) = committed.metadata.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
             let mark = mark.split_once('@').map_or(mark, |(mark, _)| mark);
@@ -105,6 +110,7 @@ impl Identities {
         }
     }
 
+    /// Reports a table that has been replaced since the topic was last written to it, and remembers its identity.
     /// Call this before a write and outside of a transaction, which a failed query would end.
     pub(super) async fn check(
         &mut self,
@@ -125,17 +131,21 @@ impl Identities {
             // This is due before every write, because the new rows would hide the loss of the old ones.
             let Some(version) = database.version(&table.full_name).await? else { return Ok(()) };
             let removes_rows = settings.deletes == Deletes::Apply || settings.truncates;
+            // The extent to compare with. The rows are counted only after DDL, or if the version was so recent that a
+            // replacement could have the same one.
             let earlier = match &known {
                 Some(Mark::Contents(old, extent)) if old.text != version.text || (old.is_recent && !removes_rows) => {
                     *extent
                 }
                 Some(Mark::Contents(..)) => return Ok(()),
+                // At the first check, an empty extent makes the comparison find no loss.
                 _ => Extent::default(),
             };
             let extent = Extent::read(table, database, settings.dialect).await?;
             let is_replaced = extent.is_some_and(|extent| extent.is_below(earlier, removes_rows));
             (Some(Mark::Contents(version, extent.unwrap_or_default())), is_replaced)
         };
+
         if is_replaced {
             let cause = if settings.dialect == Dialect::Postgres {
                 "the table was replaced. Unless its rows were copied"
@@ -147,8 +157,11 @@ impl Identities {
                 "{cause}, it lacks the earlier records of {topic}; reset the sink's offsets, or take a snapshot of its \
                  source"
             );
+            // The worker shows this warning until a user dismisses it or a new read of the source table repairs the
+            // copy.
             settings.warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
         }
+
         // The write that follows changes the extent.
         let pause = if settings.dialect == Dialect::Postgres { CHECK_INTERVAL } else { Duration::ZERO };
         let current = Identity {
@@ -161,6 +174,7 @@ impl Identities {
     }
 
     /// Updates a table's extent after a committed write. An error is ignored, because the write must not be repeated.
+    /// `has_removed` says that the write has deleted rows.
     pub(super) async fn measure(
         &mut self,
         topic: &str,
@@ -171,6 +185,7 @@ impl Identities {
     ) {
         let known = self.0.get_mut(topic).filter(|known| known.quoted_name == table.quoted_name);
         let Some(Identity { mark: Some(Mark::Contents(version, extent)), next_check, .. }) = known else { return };
+        // A table that only grows is measured at intervals, because an older extent is still a lower bound.
         if !has_removed && extent.rows > 0 && Instant::now() < *next_check {
             return;
         }
@@ -185,6 +200,7 @@ impl Identities {
     }
 
     /// Another task may apply a truncate of this topic.
+    /// So the extent is forgotten, and the empty table does not look like a replaced one.
     pub(super) fn expect_truncate(&mut self, topic: &str) {
         if let Some(Identity { mark: Some(Mark::Contents(_, extent)), .. }) = self.0.get_mut(topic) {
             *extent = Extent::default();
@@ -198,6 +214,7 @@ impl Identities {
         }
     }
 
+    /// The metadata that identifies a topic's table, or `None` if that is not known.
     pub(super) fn metadata(&self, topic: &str, settings: &Settings) -> Option<String> {
         let Identity { quoted_name, mark, .. } = self.0.get(topic)?;
         Some(format!("{PREFIX}{}@{}:{quoted_name}", mark.as_ref()?.encode(), settings.database))

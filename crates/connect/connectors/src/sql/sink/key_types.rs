@@ -24,6 +24,8 @@ impl KeyTypes {
         let mut strings = 0;
         let mut reserved = 0;
         for column in columns.iter().filter(|column| column.is_key) {
+            // A bit string that does not fit MySQL's BIT(64) is text, and a UUID is a CHAR(36). The other types reserve
+            // a size that covers their largest value.
             match column.kind {
                 Kind::Text | Kind::Bytes | Kind::Bits(None | Some(65..)) => strings += 1,
                 Kind::Uuid => reserved += 36 * BYTES_PER_CHARACTER,
@@ -35,7 +37,8 @@ impl KeyTypes {
         KeyTypes { dialect, collation: database.exact_collation(), string_bytes }
     }
 
-    /// The definition of any column.
+    /// The SQL definition of any column. A string in the key gets a limited length, and a collation that compares
+    /// exactly.
     pub(super) fn definition(&self, column: &Column) -> String {
         let KeyTypes { dialect, collation, string_bytes } = self;
         let type_name = match &*dialect.type_name(&column.kind) {
@@ -49,6 +52,7 @@ impl KeyTypes {
     }
 
     /// Whether the sink may have chosen the length of this string. Earlier versions had fixed ones.
+    /// Those were 256 characters and 1024 bytes.
     pub(super) fn has_own_length(&self, column: &Column) -> bool {
         match column.limit.filter(|_| self.dialect == Dialect::MySql) {
             Some(Limit::Characters(count)) => [256, self.string_bytes / BYTES_PER_CHARACTER].contains(&count),

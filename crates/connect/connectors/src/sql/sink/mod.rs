@@ -74,6 +74,7 @@ impl Connector for SqlSink {
     }
 }
 
+/// Checks the settings, and that the sink can connect to the database or may use its file.
 async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
     match Settings::new(&context.config)?.dialect {
         // Opening the file would create it.

@@ -5,6 +5,8 @@
 //!
 //! Repeating a move is harmless only while nothing else has touched its two keys. So moves get transactions of their
 //! own, with an offset commit before and after each.
+//!
+//! TOAST values are PostgreSQL's large values, which an event omits unless they have changed.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +14,9 @@ use connect_api::{CommittedOffset, Record, SinkOffsets, SinkRecord, TopicPartiti
 
 use super::statement::{OldRow, Operation};
 
+/// Debezium's header on the delete and the tombstone of a key update.
 const NEW_KEY: &str = "__debezium.newkey";
+/// Debezium's header on the create of a key update.
 const OLD_KEY: &str = "__debezium.oldkey";
 /// A delete and its tombstone.
 const MAX_DELETES: usize = 2;
@@ -28,8 +32,10 @@ pub(super) struct Moves {
     pub waiting: Vec<usize>,
 }
 
+/// Finds the key updates in a batch, and pairs each create with the deletes that directly precede it in its partition.
 pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     let mut moves = Moves::default();
+    // The latest deletes of each partition. Any next record there takes them out, so other records end their wait.
     let mut open: HashMap<&TopicPartition, Vec<usize>> = HashMap::new();
 
     for (index, SinkRecord { record, origin }) in records.iter().copied().enumerate() {
@@ -38,6 +44,7 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
         let mut deletes = if open.is_empty() { Vec::new() } else { open.remove(&origin.partition).unwrap_or_default() };
         let first = deletes.first().map(|first| &records[*first].record);
         if header(NEW_KEY).is_some() {
+            // A third delete, or one of another key, starts another key update.
             if deletes.len() == MAX_DELETES || first.is_some_and(|first| first.key.value != record.key.value) {
                 deletes.clear();
             }
@@ -57,6 +64,8 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
 impl Moves {
     /// The offsets from which to continue once the operations before position `end` are applied.
     pub(super) fn offsets(&self, records: &[&SinkRecord], end: usize) -> SinkOffsets {
+        // A delete is applied together with its create, so it is pending until then. Each offset stays before such a
+        // delete.
         let later = self.deletes.iter().filter(|(create, _)| **create >= end).flat_map(|(_, deletes)| deletes);
         let pending: HashSet<usize> = later.chain(&self.waiting).copied().collect();
         let mut offsets = SinkOffsets::new();
@@ -70,6 +79,7 @@ impl Moves {
     }
 }
 
+/// Whether the operation moves a row from an old key to a new one.
 pub(super) fn is_move(operation: &Operation) -> bool {
     matches!(operation.old_row, OldRow::Key(_))
 }
@@ -89,7 +99,9 @@ pub(super) fn transaction_length(operations: &[Operation]) -> usize {
     operations.iter().take_while(is_independent).count().max(1)
 }
 
+/// Whether a delete and a create are the two halves of one key update. `old_key` is the create's header.
 fn is_same_update(delete: &Record, create: &Record, old_key: &Value) -> bool {
+    // In PostgreSQL's events, both have the same position in the WAL. Without one, the keys are compared.
     let lsn = |record: &Record| record.value.value.get("source")?.get("lsn")?.as_i64();
     if let (Some(first), Some(second)) = (lsn(delete), lsn(create)) {
         return first == second;
@@ -101,6 +113,7 @@ fn is_same_update(delete: &Record, create: &Record, old_key: &Value) -> bool {
 fn is_old_key(key: &Value, old_key: &Value, fold: fn(String) -> String) -> bool {
     let is_same = |first: &Value, second: &Value| fold(first.to_string()) == fold(second.to_string());
     match old_key {
+        // A transform may have reduced the key to its only field, which is then compared as a whole.
         Value::Map(fields) => fields
             .iter()
             .all(|(name, value)| is_same(name.as_str().and_then(|name| key.get(name)).unwrap_or(key), value)),

@@ -6,6 +6,9 @@
 //! and under its partition and offset, so noting it again changes nothing.
 //!
 //! Rows without a key go only to the side table. They replace the table's rows at the read's end.
+//!
+//! In a new read, change capture sends all rows of a table again (`Part::Row`), and marks the changes that it streams
+//! meanwhile (`Part::Change`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -51,12 +54,14 @@ pub(super) enum Stage {
 #[derive(Clone, Default)]
 pub(super) struct Logged {
     pub stage: Stage,
+    /// The log's ids of the column types that a user has chosen.
     pub choices: Vec<i64>,
     /// Whether the session has looked for a choice in all columns.
     pub has_seen_row: bool,
 }
 
 impl Logged {
+    /// Reads the table's entries in the log. Without a log, the table is steady.
     pub(super) async fn load(database: &mut dyn Database, table: &TableName, dialect: Dialect) -> Result<Logged> {
         let Names { log, target, .. } = Names::new(table, DUE_ID, dialect);
         let sql =
@@ -67,11 +72,14 @@ impl Logged {
             let [id, key, end] = &row[..] else { continue };
             match id.to_string().parse() {
                 Ok(id @ ..DUE_ID) => logged.choices.push(id),
+                // A read without an end offset is due or still open.
                 _ if end.is_null() => logged.stage = Stage::Pending,
+                // A read that has ended without a key in the log has had no rows, or is of a table without a key.
                 _ => has_shown_nothing = key.as_str() == Some("[]"),
             }
         }
 
+        // This query returns a row only if the table is empty.
         let sql =
             format!("SELECT 1 FROM (SELECT 1 AS one) q WHERE NOT EXISTS (SELECT 1 FROM {})", dialect.table(table));
         if logged.stage == Stage::Steady && has_shown_nothing && !available_rows(database, &sql).await?.is_empty() {
@@ -111,7 +119,9 @@ impl Names {
 
         let mut sql = format!("INSERT INTO {log} (target, read_id, key_columns) VALUES ('{}', {id}, ", self.target);
         dialect.placeholder(1, &mut sql);
-        sql += &format!("){}", dialect.on_conflict(&["target", "read_id"], &[], false));
+        // Without columns to update, the clause leaves an existing entry as it is.
+        let is_primary_key = false;
+        sql += &format!("){}", dialect.on_conflict(&["target", "read_id"], &[], is_primary_key));
         database.execute(&sql, vec![serde_json::json!(key).to_string().into()]).await.map(drop)
     }
 }
@@ -121,6 +131,7 @@ async fn ensure(database: &mut dyn Database, name: &TableName, create: &str) -> 
     if let Some(columns) = database.table(name).await? {
         return Ok(columns);
     }
+    // An error counts only if the table is still missing afterwards.
     let outcome = database.execute(create, Vec::new()).await;
     database.table(name).await?.ok_or_else(|| {
         let cause = outcome.err().map(|error| error.message).unwrap_or_default();
@@ -142,6 +153,7 @@ impl Sides {
 
     /// Notes the operations that belong to a read, and removes those that must wait for its end. Call this outside of a
     /// transaction.
+    /// `rejected` gets the rows without a key that the side table rejects.
     pub(super) async fn note(
         &mut self,
         database: &mut dyn Database,
@@ -150,6 +162,7 @@ impl Sides {
         settings: &Settings,
         rejected: &mut Rejected,
     ) -> Result<()> {
+        // The record's mark, if it has a row and the sink's table is meant to equal its source.
         let part = |operation: &Operation| {
             let record = records[operation.index];
             let is_row = !matches!(operation.action, Action::Delete | Action::Truncate);
@@ -157,11 +170,14 @@ impl Sides {
         };
 
         let mut notes = Vec::new();
+        // The side tables need `auto.create`. Without it, the read's end reports that it cannot be applied.
         for operation in operations.iter().filter(|_| settings.creates_tables) {
             let Some(part @ (Part::Row(id) | Part::Change(id))) = part(operation) else { continue };
             let side = self.side(database, operation, id, settings.dialect).await?;
             notes.push((note_of(operation, records[operation.index], side, part), operation));
         }
+        // Consecutive notes with the same side table and partition, which is their first parameter, are written
+        // together.
         let is_same_run = |first: &(Operation, &Operation), second: &(Operation, &Operation)| {
             Arc::ptr_eq(&first.0.table, &second.0.table) && first.0.parameters[0] == second.0.parameters[0]
         };
@@ -169,11 +185,13 @@ impl Sides {
             write(database, group, settings, rejected).await?;
         }
 
+        // A read's row without a key stays only in the side table, until the read ends.
         operations.retain(|operation| operation.key_count > 0 || !matches!(part(operation), Some(Part::Row(_))));
         Ok(())
     }
 
     /// The side table of a read, with all columns of the operation.
+    /// It logs the read, and creates or alters the side table if necessary.
     async fn side(
         &mut self,
         database: &mut dyn Database,
@@ -191,6 +209,7 @@ impl Sides {
         };
 
         let names = Names::new(&table.full_name, id, dialect);
+        // The cached side table is valid only while the table's own definition is the same.
         if let Some((side, known)) = self.0.get(&names.side)
             && Arc::ptr_eq(known, table)
             && missing(&side.columns).is_none()
@@ -198,22 +217,24 @@ impl Sides {
             return Ok(side.clone());
         }
 
-        let own = operation.names();
-        names.log(database, id, &own[..operation.key_count], dialect).await?;
+        let names_of_columns = operation.names();
+        names.log(database, id, &names_of_columns[..operation.key_count], dialect).await?;
 
         // The columns get the table's types and collations. The outer join frees them of NOT NULL in MySQL.
         let side = dialect.table(&names.side);
         let large = if dialect == Dialect::MySql { "SIGNED" } else { "BIGINT" };
+        // The query has no rows, and only defines the columns. The large number makes the offset's column 64 bits wide.
         let create = format!(
             "CREATE TABLE {side} AS SELECT 0 AS {PARTITION}, CAST({} AS {large}) AS {OFFSET}, 0 AS {IS_ROW}, 0 AS {STATE}, {}
              FROM (SELECT 1 AS vltava_one) one LEFT JOIN {} t ON 1 = 0 WHERE 1 = 0",
             i64::MAX,
-            Vec::from_iter(own.iter().map(|name| format!("t.{name}"))).join(", "),
+            Vec::from_iter(names_of_columns.iter().map(|name| format!("t.{name}"))).join(", "),
             table.quoted_name
         );
 
         let mut columns = ensure(database, &names.side, &create).await?;
         while let Some(column) = missing(&columns) {
+            // Another task may add the column at the same time, so an error counts only if it is still missing.
             let outcome = database.execute(&dialect.add_column(&names.side, column), Vec::new()).await;
             columns = ensure(database, &names.side, &create).await?;
             if find_column(&columns, &column.name).is_none() {
@@ -223,13 +244,14 @@ impl Sides {
 
         // The sink may have widened the table's column since.
         for column in columns.iter_mut().skip(OWN_COLUMNS).filter(|_| dialect != Dialect::Sqlite) {
-            let own = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
-            if let Some(kind) = own.filter(|kind| **kind != column.kind) {
+            let table_kind = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
+            if let Some(kind) = table_kind.filter(|kind| **kind != column.kind) {
                 let sql = Alteration::Retype(column, kind.clone()).statement(database, &names.side, dialect).await?;
                 database.execute(&sql, Vec::new()).await?;
                 column.kind = kind.clone();
             }
         }
+        // This index makes a repeated note of the same record change nothing. `n` is the suffix of its name.
         create_index(database, &names.side, "UNIQUE", "n", &format!("{PARTITION}, {OFFSET}"), dialect).await?;
 
         if self.0.len() >= MAX_SIDES {
@@ -242,6 +264,7 @@ impl Sides {
 }
 
 /// Creates an index of a side table, unless it exists.
+/// `kind` is `UNIQUE` or empty, and `suffix` follows the table's name in the name of the index.
 pub(super) async fn create_index(
     database: &mut dyn Database,
     side: &TableName,
@@ -251,6 +274,7 @@ pub(super) async fn create_index(
     dialect: Dialect,
 ) -> Result<()> {
     let sql = format!("CREATE {kind} INDEX {}_{suffix} ON {} ({columns})", side.name, dialect.table(side));
+    // These are PostgreSQL's errors for an existing or a concurrently created index, then MySQL's and SQLite's.
     let exists =
         |error: &Error| ["42P07)", "23505)", "1061)", "already exists"].iter().any(|text| error.message.contains(text));
     database.execute(&sql, Vec::new()).await.map(drop).or_else(|error| if exists(&error) { Ok(()) } else { Err(error) })
@@ -259,10 +283,12 @@ pub(super) async fn create_index(
 /// The row of the side table for an operation. That of a change needs only the key.
 fn note_of(operation: &Operation, record: &SinkRecord, side: Arc<Table>, part: Part) -> Operation {
     let is_row = matches!(part, Part::Row(_));
+    // Without a key, only all columns identify the row.
     let count = if is_row || operation.key_count == 0 { operation.columns.len() } else { operation.key_count };
     let position =
         |column: &usize| find_column(&side.columns, &operation.table.columns[*column].name).expect("it has them all");
 
+    // The values of `PARTITION`, `OFFSET`, `IS_ROW` and `STATE`. The first two are the note's key.
     let own = [record.origin.partition.partition.into(), record.origin.offset, is_row.into(), 0].map(Value::Int64);
     Operation {
         index: operation.index,
@@ -277,6 +303,7 @@ fn note_of(operation: &Operation, record: &SinkRecord, side: Arc<Table>, part: P
 }
 
 /// Writes the notes of one partition and one read, each with its operation.
+/// A note's first four parameters are its `PARTITION`, `OFFSET`, `IS_ROW` and `STATE`.
 async fn write(
     database: &mut dyn Database,
     group: &[(Operation, &Operation)],
@@ -292,9 +319,12 @@ async fn write(
         match (statement::apply(database, run, dialect).await, run) {
             (Err(error), [note]) if error.kind == ErrorKind::Data => {
                 // The old row stays. A keyed record meets the same error in its table.
+                // A read's row without a key reaches no other table, so its record is rejected here.
                 if key_count == 0 && note.parameters[2] == Value::Int64(1) {
                     rejected.push((note.index, error));
                 }
+                // The record is still noted, as rejected, so that the read's count of rows is complete. The note keeps
+                // its key if the database accepts that, and otherwise only the side table's own columns.
                 let mut note = note.clone();
                 note.parameters[3] = Value::Int64(2);
                 for count in [key_count, 0] {
@@ -307,11 +337,13 @@ async fn write(
                     }
                 }
             }
+            // Halving the run isolates the note that the database rejects.
             (Err(error), _) if error.kind == ErrorKind::Data => pending.extend(run.chunks(run.len().div_ceil(2))),
             (outcome, _) => drop(outcome?),
         }
     }
 
+    // Only rows with a key can be compared with the table now. The others are compared at the read's end.
     match group.iter().find(|(note, _)| note.parameters[2] == Value::Int64(1)) {
         Some((_, row)) if key_count > 0 => mark_corrected(database, &notes, row, dialect).await,
         _ => Ok(()),
@@ -319,6 +351,7 @@ async fn write(
 }
 
 /// Marks those of the read's rows that the table does not have as they are. `row` is the operation for one of them.
+/// The sweep counts them as corrected. This must run before the rows are written to the table.
 async fn mark_corrected(
     database: &mut dyn Database,
     notes: &[Operation],
@@ -337,6 +370,7 @@ async fn mark_corrected(
         Dialect::MySql => format!("CAST(t.{name} AS BINARY) <=> CAST({side}.{name} AS BINARY)"),
         Dialect::Sqlite => format!("t.{name} IS {side}.{name}"),
     });
+    // The first two parameters of a note are its partition and its offset.
     let sql = format!(
         "UPDATE {side} SET {STATE} = 1 WHERE {PARTITION} = {} AND {OFFSET} BETWEEN {} AND {} AND {IS_ROW} = 1 AND {STATE} = 0
          AND NOT EXISTS (SELECT 1 FROM {} t WHERE {})",

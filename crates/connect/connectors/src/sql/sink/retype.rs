@@ -5,6 +5,9 @@
 //! A column keeps a type that a user has chosen, for as long as its field keeps its own.
 //!
 //! A sink that keeps a history or deleted rows never has such an end. Its column gets a type for the old and the new values.
+//!
+//! In a new read, change capture sends all rows of a table again. The log is the table `vltava_reads`, in which the
+//! tasks share the open reads and the types that a user has chosen.
 
 use connect_api::{Error, ErrorKind, Result, Value};
 
@@ -25,6 +28,7 @@ pub(super) const DEPENDENT_REMEDY: &str =
     "if a view, an index or a constraint in the copy uses the column, drop that until the column has its new type";
 
 /// The common prefix of the names of a column's further columns.
+/// The hash keeps columns apart whose names have the same start.
 fn prefix(column: &str) -> String {
     format!("{}_vltava_{}", &column[..column.floor_char_boundary(MAX_STEM_BYTES)], &digest(column)[..6])
 }
@@ -35,15 +39,18 @@ fn has_type(column: &Column, wanted: &Kind, settings: &Settings) -> bool {
     let dialect = settings.dialect;
     match (&column.kind, wanted) {
         (Geometry | PostGis, Json) | (Hstore, Json | Text) => true,
+        // With `integer.time.unit`, integers are meant to go to time columns.
         (Date | Time(_) | Timestamp { .. } | Interval, Integer(_))
             if !matches!(settings.time_unit, TimeUnit::Unknown) =>
         {
             true
         }
         (Decimal(Some(_)), Decimal(_)) if dialect == Dialect::Postgres => contains(&column.kind, wanted),
+        // MariaDB's JSON is text with a check.
         (Text, _) if column.has_json_check => dialect.type_name(wanted) == dialect.type_name(&Json),
         // MySQL's CHAR(36).
         (Text, _) if column.limit == Some(Limit::Trimmed(36)) => *wanted == Uuid,
+        // Kinds that get the same SQL type in this database count as equal.
         (own, _) => dialect.type_name(own) == dialect.type_name(wanted),
     }
 }
@@ -74,7 +81,9 @@ pub(super) fn choice(columns: &[Column], field: &Field<'_>, settings: &Settings)
         (own, _) => contains(own, &wanted),
     };
     let [own, wanted] = [&column.kind, &wanted].map(|kind| settings.dialect.type_name(kind));
+    // The id covers both types, so the choice ends when either changes. Fifteen hex digits fit an i64.
     let hash = i64::from_str_radix(&digest(&format!("{own};{wanted};{}", column.name))[..15], 16).expect("it is hex");
+    // It is negative, so that it cannot be the id of a read.
     is_possible.then_some(-1 - hash)
 }
 
@@ -117,6 +126,7 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
         (Timestamp { .. }, Date) | (Timestamp { has_zone: true, .. }, Timestamp { .. }) => true,
         (Array(wide), Array(narrow)) => contains(wide, narrow),
         (Bits(more), Bits(length)) => more.is_none() || (length.is_some() && more >= length),
+        // Text holds every type but bytes, and bytes hold everything.
         (Text, _) => *narrow != Bytes,
         _ => *wide == Bytes,
     }
@@ -125,6 +135,8 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
 /// Whether the field at this position keeps its column. A wider integer does, because readers need not wait for it.
 fn keeps_column(change: &Change<'_>, position: usize, own: &Kind, wanted: &Kind, settings: &Settings) -> bool {
     let is_wider = matches!((own, wanted), (Kind::Integer(bits), Kind::Integer(more)) if more > bits);
+    // A further column needs a read's end to replace the old one, which only a table that mirrors its source gets. A
+    // key column also stays if the sink cannot change the table's key.
     is_wider || !change.is_mirrored || (position < change.key_count && !has_own_key(settings))
 }
 
@@ -137,6 +149,7 @@ pub(super) fn widening<'a>(columns: &'a [Column], change: &Change<'_>, settings:
         if matches!((settings.dialect, own, &wanted), (Dialect::MySql, Kind::Bits(_), Kind::Bits(None | Some(65..)))) {
             return None;
         }
+        // The first of these types that holds both the old and the new values wins.
         let candidates = [own.clone(), wanted.clone(), Kind::Decimal(None), Kind::Text, Kind::Bytes];
         let holds = |kind: &Kind, other: &Kind| kind == other || contains(kind, other);
         let common = candidates.into_iter().find(|kind| holds(kind, own) && holds(kind, &wanted))?;
@@ -146,6 +159,7 @@ pub(super) fn widening<'a>(columns: &'a [Column], change: &Change<'_>, settings:
 }
 
 /// For each field, the name of its further column if it needs one.
+/// The name ends in a hash of the new type, so each type gets a column of its own.
 pub(super) fn further_names(columns: &[Column], change: &Change<'_>, settings: &Settings) -> Vec<Option<String>> {
     let name = |(position, field): (usize, &Field<'_>)| {
         let (column, wanted) = new_type(columns, field, change, settings)?;
@@ -172,6 +186,7 @@ pub(super) fn adaptation<'a>(
         {
             return Some(Alteration::Rename(column, name));
         }
+        // `Emptied` means that a read has ended without rows, and the table is still empty.
         let (_, wanted) =
             (change.logged.stage == Stage::Emptied).then(|| new_type(columns, field, change, settings))??;
         Some(Alteration::Retype(column, wanted))
@@ -198,6 +213,7 @@ pub(super) async fn adapt(
     Ok(columns)
 }
 
+/// The further columns that the sink has added for new types of `column`.
 pub(super) fn further_columns<'a>(columns: &'a [Column], column: &Column) -> Vec<&'a Column> {
     let prefix = prefix(&column.name);
     columns.iter().filter(|column| column.name.starts_with(&prefix)).collect()
@@ -222,6 +238,8 @@ pub(super) async fn promote(
             run(database, &sql, table, &column.name).await?;
         }
         match filled[..] {
+            // The read has kept the column's type, so there is nothing to replace. Otherwise all its values must be in
+            // one further column.
             [] => {}
             [new] if !is_written(column) => {
                 let sql = replacement(database, table, column, new, dialect).await?;
@@ -245,6 +263,7 @@ async fn replacement(
     let name = dialect.quote(&old.name);
     let source = dialect.quote(&new.name);
     if dialect == Dialect::Postgres {
+        // Dropping the further column also drops the index of a new key on it, so `key` creates that again.
         let key = key_after_rename(database, table, &new.name, &old.name).await?.unwrap_or_default();
         return Ok(format!(
             "{alter} ALTER {name} DROP DEFAULT, ALTER {name} DROP NOT NULL, ALTER {name} TYPE {} USING {source};
@@ -255,17 +274,21 @@ async fn replacement(
 
     // MySQL would remove the column from each index, and so make a unique one stricter.
     let mut sql = format!("{alter} DROP COLUMN {name}, RENAME COLUMN {source} TO {name}");
+    // So each index on the column is dropped and added again in the same statement.
     for line in definitions(database, &dialect.table(table)).await? {
+        // This skips the lines of columns, of constraints and of the table's options.
         let Some((head, parts)) = line.split_once(" (").filter(|_| !line.starts_with(['`', 'C', ')'])) else {
             continue;
         };
         if let Some((_, index)) = head.split_once("KEY").filter(|_| parts.contains(&name)) {
+            // Only the primary key has no name after `KEY`.
             sql += &format!(", DROP INDEX {}, ADD {line}", if index.is_empty() { "`PRIMARY`" } else { index });
         }
     }
     Ok(sql)
 }
 
+/// Runs DDL for a column. Any error that is not retriable fails the task, so that no record is blamed for it.
 async fn run(database: &mut dyn Database, sql: &str, table: &TableName, column: &str) -> Result<()> {
     tracing::info!(sql, "following a change of a captured table");
     match database.execute(sql, Vec::new()).await {

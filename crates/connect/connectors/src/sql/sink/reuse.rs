@@ -1,6 +1,7 @@
 //! With `pk.mode=kafka`, keeps the records of a recreated topic from replacing the rows of the old one.
 //!
 //! A replay has used offsets too. The two differ in whether the first record with a used offset would change its row.
+//! An offset is "used" if the table already has a row with that topic, partition and offset as its key.
 
 use std::collections::HashMap;
 
@@ -21,6 +22,7 @@ impl Reuse {
         self.0.retain(|partition, _| !partitions.contains(partition));
     }
 
+    /// Fails if the first operation of a partition whose offset is used would change the existing row.
     pub(super) async fn check(
         &mut self,
         database: &mut dyn Database,
@@ -30,9 +32,11 @@ impl Reuse {
     ) -> Result<()> {
         // The next used offset of the partitions in doubt.
         let mut used = HashMap::new();
+        // The three columns of the key are the topic, the partition and the offset.
         for operation in operations.iter().filter(|operation| operation.key_count == 3) {
             let partition = &records[operation.index].origin.partition;
             let offset = records[operation.index].origin.offset;
+            // This partition has passed the check, and its offsets still ascend.
             if let Some(last) = self.0.get_mut(partition).filter(|last| **last < offset) {
                 *last = offset;
                 continue;
@@ -50,6 +54,8 @@ impl Reuse {
                 "FROM {table} WHERE {} = '{}' AND {} = {} AND {}",
                 names[0], partition.topic, names[1], partition.partition, names[2]
             );
+            // This finds the first used offset from here on. Without a primary key on these columns, it is not looked
+            // up.
             let found = match operation.has_primary_key() {
                 true => all_rows(database, &format!("SELECT MIN({}) {rows} >= {offset}", names[2])).await,
                 false => Ok(Vec::new()),
@@ -59,6 +65,7 @@ impl Reuse {
             let found =
                 found.or_else(|error| if error.kind == ErrorKind::Failed { Ok(Vec::new()) } else { Err(error) })?;
             match found.iter().flatten().find_map(|cell| cell.to_string().parse::<i64>().ok()) {
+                // This offset is free, but a later one is used, so the check continues there.
                 Some(next) if next > offset => {
                     used.insert(partition, next);
                     continue;
@@ -67,6 +74,7 @@ impl Reuse {
                     let row = format_args!("the row of {partition} at offset {offset} in the table {table}");
                     return Err(reused_offsets::failure(row, "rename the table, or change `table.name.format`"));
                 }
+                // No offset is used, or the record equals its row and so is a replay.
                 _ => self.0.insert(partition.clone(), offset),
             };
         }
@@ -75,6 +83,7 @@ impl Reuse {
 }
 
 /// Whether the operation's values differ from the row's. Only the database can compare them, so it tries the update.
+/// It rolls that back. `row` is the SQL from `FROM` on that selects the row.
 async fn changes(database: &mut dyn Database, operation: &Operation, row: &str, dialect: Dialect) -> Result<bool> {
     let select = format!("SELECT {} {row}", operation.names().join(", "));
     database.execute(dialect.begin_write(), Vec::new()).await?;

@@ -1,4 +1,8 @@
 //! The SQL sink's connection. It turns records into operations, and finds those that the database rejects.
+//!
+//! A key update arrives as a delete and a create. The sink moves the row instead if the create lacks TOAST values,
+//! which are large values that PostgreSQL omits unless they have changed. In a new read, change capture sends all rows
+//! of a table again, to repair its copies.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,13 +39,17 @@ pub(super) struct Session {
     pub sides: Sides,
 }
 
-/// A retry would find the table, and no longer check this. So a failed check counts as a loss.
+/// Whether the topic has lost its oldest records, as to retention. A retry would find the table, and no longer check
+/// this. So a failed check counts as a loss.
 async fn is_trimmed(host: &dyn TaskHost, topic: &str) -> bool {
     host.is_trimmed(topic).await.unwrap_or(true)
 }
 
 /// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
+/// `deletes` has positions in the batch, and `earlier` the operations so far, from which the joined deletes are
+/// removed.
 fn join_move(create: &mut Operation, deletes: &[usize], earlier: &mut Vec<Operation>) {
+    // The old row stays unknown unless one of the deletes is for the same table and key columns.
     create.old_row = OldRow::Unknown;
     for index in deletes {
         let Ok(position) = earlier.binary_search_by_key(index, |operation| operation.index) else { continue };
@@ -63,7 +71,9 @@ fn judge(
     conflicts: &mut Conflicts,
     rejected: &mut Rejected,
 ) -> Result<()> {
+    // The offset of the change that already waits for this row, if any.
     let waiting = conflicts.of(operation).map(|conflict| conflict.record.origin.offset);
+    // The three databases name the column in these three forms.
     let is_omitted_column = |(position, name): (usize, &str)| {
         !operation.columns.contains(&position)
             && (error.message.contains(&format!("'{name}'"))
@@ -72,6 +82,7 @@ fn judge(
     };
     match Violation::of(&error) {
         _ if operation.action == Action::Truncate => return Err(Error::failed(error)),
+        // A captured change was valid in its source, so the other row's change may still arrive from another partition.
         Some(Violation::Unique | Violation::ForeignKey)
             if operation.action != Action::Insert && (waiting.is_some() || is_captured(&record.record)) =>
         {
@@ -82,6 +93,7 @@ fn judge(
             conflicts.hold(operation, record, error);
             return Ok(());
         }
+        // All further records have the same fields, and would fail too. So the table is at fault, and not the record.
         Some(Violation::NotNull)
             if operation.is_complete
                 && is_uniform(&record.record)
@@ -90,6 +102,7 @@ fn judge(
             let remedy = "the records lack this column, so give it a default or allow NULL";
             return Err(Error::failed(format!("{error}; {remedy}")));
         }
+        // The waiting change itself has turned out to be invalid, so it stops waiting.
         _ if waiting == Some(record.origin.offset) => conflicts.resolve(std::slice::from_ref(operation)),
         _ => {}
     }
@@ -110,6 +123,7 @@ impl Session {
         self.database.execute(sql, Vec::new()).await.map(drop)
     }
 
+    /// Commits the transaction. A data error cannot be attributed to a record here, so it fails the task.
     pub(super) async fn commit(&mut self) -> Result<()> {
         self.run("COMMIT").await.map_err(|error| match error.kind {
             ErrorKind::Data => Error::failed(error),
@@ -117,6 +131,7 @@ impl Session {
         })
     }
 
+    /// Turns the records into operations, and creates or alters their tables. Invalid records go to `rejected`.
     /// Returns the operations, and the positions of skipped records.
     pub(super) async fn prepare(
         &mut self,
@@ -130,6 +145,7 @@ impl Session {
         let mut operations = Vec::with_capacity(records.len());
         let mut skipped = Vec::new();
 
+        // The deletes that wait for their create are left for a later batch.
         for (index, record) in
             records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
         {
@@ -140,6 +156,7 @@ impl Session {
             {
                 let message = "a key changed only in case or spaces, and its delete is in another partition. Unless the \
                     copy's key has a binary collation, that can delete the row; take a snapshot of the source";
+                // The worker shows such a difference until a user dismisses it or a new read repairs the copy.
                 settings.warnings.copy_differs(
                     &format!("{} (key update)", record.origin.partition.topic),
                     None,
@@ -148,6 +165,7 @@ impl Session {
             }
 
             let prepared = match Change::of(record, settings) {
+                // This fails if another topic has already been written to a table that is named after its topic.
                 Ok(Some(change))
                     if let Err(error) = topics.owners.check(&record.record.topic, &change.table, settings) =>
                 {
@@ -156,6 +174,8 @@ impl Session {
                 Ok(Some(change)) => {
                     let prepared = self.tables.prepare(&mut *self.database, &change, index, settings).await;
                     let topic = &record.origin.partition.topic;
+                    // A table that the sink has just created lacks the topic's earlier records, if all of those
+                    // belonged in it.
                     let is_new = std::mem::take(&mut self.tables.has_created)
                         && settings.naming.is_only_table(record, &change.table);
                     if is_new && topics.written.contains(topic) {
@@ -198,6 +218,7 @@ impl Session {
 
             match prepared {
                 Err(error) if error.kind == ErrorKind::Data => rejected.push((index, error)),
+                // Only a patch or an update needs the old row's values, so only these become moves.
                 Ok(Some(mut create)) if matches!(create.action, Action::Patch | Action::Update) => {
                     if let Some(deletes) = moves.deletes.get(&index) {
                         join_move(&mut create, deletes, &mut operations);
@@ -207,6 +228,7 @@ impl Session {
                     }
                     operations.push(create);
                 }
+                // `None` means that there is nothing to do, as for a delete from a table that does not exist yet.
                 prepared => operations.extend(prepared?),
             }
         }
@@ -215,6 +237,8 @@ impl Session {
 
     /// Begins a transaction and applies all valid operations. It uses savepoints only after one has failed.
     /// Returns the positions of the records that found no row to update.
+    /// The transaction stays open. Operations that conflict with another row go to `conflicts`, and invalid ones to
+    /// `rejected`.
     pub(super) async fn write(
         &mut self,
         operations: &[Operation],
@@ -223,8 +247,11 @@ impl Session {
         conflicts: &mut Conflicts,
         rejected: &mut Rejected,
     ) -> Result<Vec<usize>> {
+        // A run is a group of operations that one statement applies.
         let runs = statement::runs(operations, settings);
         let dialect = settings.dialect;
+        // An operation that lacks TOAST values must get them from its row's waiting change, which only the second pass
+        // does.
         let needs_values = |conflicts: &Conflicts, run: &[Operation]| {
             !conflicts.is_empty()
                 && run.iter().any(|operation| !operation.is_complete && conflicts.of(operation).is_some())
@@ -238,6 +265,7 @@ impl Session {
             }
         }
 
+        // The second pass halves each failed run until it has found the operations at fault. `pending` is a stack.
         self.run(dialect.begin_write()).await?;
         self.check_deferred_constraints(dialect).await?;
         let mut pending: Vec<&[Operation]> = runs.iter().rev().copied().collect();
@@ -257,6 +285,8 @@ impl Session {
                     }
                 }
                 outcome => {
+                    // `apply` returns false if it has found no row. A patch then inserts the row, which is right if it
+                    // has all values.
                     let has_all_values = run[0].action == Action::Patch && run[0].is_complete;
                     if !outcome? && !has_all_values {
                         unmatched.push(run[0].index);
@@ -272,7 +302,9 @@ impl Session {
     /// Begins a transaction and deletes outdated rows, except where a foreign key could pass that on to other tables.
     pub(super) async fn vacate(&mut self, mut deletes: Vec<Operation>, settings: &Settings) -> Result<()> {
         let dialect = settings.dialect;
-        let referenced = match dialect {
+        // For PostgreSQL and SQLite, the query lists the tables that a foreign key refers to, whose deletes are
+        // dropped. MySQL turns its foreign keys off instead, and returns no rows.
+        let protect_references = match dialect {
             Dialect::Postgres => {
                 "SELECT relname FROM pg_catalog.pg_constraint JOIN pg_catalog.pg_class c ON c.oid = confrelid"
             }
@@ -281,15 +313,18 @@ impl Session {
             }
             Dialect::MySql => "SET foreign_key_checks = 0",
         };
-        for row in all_rows(&mut *self.database, referenced).await? {
+        for row in all_rows(&mut *self.database, protect_references).await? {
             deletes.retain(|delete| !row.iter().any(|name| name.to_string().eq_ignore_ascii_case(&delete.table.name)));
         }
         self.run(dialect.begin_write()).await?;
         let deleted = self.write_all(&statement::runs(&deletes, settings), dialect).await;
+        // These deletes are the sink's own, so no record can be rejected for their errors.
         deleted.map_err(|error| if error.kind == ErrorKind::Data { Error::failed(error) } else { error })?;
         if dialect == Dialect::MySql { self.run("SET foreign_key_checks = DEFAULT").await } else { Ok(()) }
     }
 
+    /// Applies all runs, and stops at the first error. Returns the positions of the records that found no row to
+    /// update.
     async fn write_all(&mut self, runs: &[&[Operation]], dialect: Dialect) -> Result<Vec<usize>> {
         let mut unmatched = Vec::new();
         for run in runs {
@@ -300,7 +335,8 @@ impl Session {
         self.check_deferred_constraints(dialect).await.map(|()| unmatched)
     }
 
-    /// Checks them now and after each further statement. A failed COMMIT would not tell which row is invalid.
+    /// Makes PostgreSQL check deferred constraints now and after each further statement. A failed COMMIT would not tell
+    /// which row is invalid.
     async fn check_deferred_constraints(&mut self, dialect: Dialect) -> Result<()> {
         if dialect == Dialect::Postgres { self.run("SET CONSTRAINTS ALL IMMEDIATE").await } else { Ok(()) }
     }

@@ -1,4 +1,7 @@
 //! Joins consecutive operations into statements, and runs them.
+//!
+//! An update's event has a TOAST placeholder instead of a large PostgreSQL value that has not changed. A patch is an
+//! upsert that lacks such values. A note is an insert that leaves an existing row as it is.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -70,6 +73,7 @@ pub(super) enum OldRow {
 }
 
 impl Operation {
+    /// The quoted names of its columns, with the key first.
     pub(super) fn names(&self) -> Vec<&str> {
         self.columns.iter().map(|position| &*self.table.quoted_columns[*position]).collect()
     }
@@ -78,6 +82,7 @@ impl Operation {
         &self.parameters[..self.key_count]
     }
 
+    /// Whether its key is exactly the table's primary key.
     pub(super) fn has_primary_key(&self) -> bool {
         let columns = &self.table.columns;
         self.columns[..self.key_count].iter().all(|position| columns[*position].is_key)
@@ -91,6 +96,7 @@ impl Operation {
             && (1..columns.iter().filter(|column| column.is_key).count()).contains(&self.key_count)
     }
 
+    /// Returns whether a statement has matched a row. It fails if a partial key has matched several.
     fn check_matched(&self, rows: u64) -> Result<bool> {
         if rows > 1 && self.has_partial_key() {
             let remedy = "check pk.fields and the source's key";
@@ -101,11 +107,13 @@ impl Operation {
         Ok(rows > 0)
     }
 
+    /// Whether one statement can apply both operations.
     fn can_join(&self, other: &Operation) -> bool {
         Arc::ptr_eq(&self.table, &other.table)
             && (self.action, self.key_count, &self.columns) == (other.action, other.key_count, &other.columns)
     }
 
+    /// An estimate of the size of its parameters.
     fn bytes(&self) -> usize {
         let length = |value: &Value| match value {
             Value::String(text) => text.len(),
@@ -122,6 +130,7 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
     while let Some(first) = operations.first() {
         let max_rows = match first.action {
             Action::Insert | Action::Upsert | Action::Note => settings.max_rows,
+            // It runs alone, so that the count of deleted rows shows whether its key has matched several.
             Action::Delete if first.has_partial_key() => 1,
             Action::Delete => settings.max_rows.min(MAX_DELETE_ROWS),
             Action::Update | Action::Patch | Action::Truncate => 1,
@@ -137,6 +146,7 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
             first.can_join(operation) && is_new && bytes <= MAX_STATEMENT_BYTES
         };
         let candidates = operations.iter().take(max_rows.min(MAX_PARAMETERS / first.columns.len().max(1)));
+        // A run has at least one operation, even if that exceeds a limit.
         let (run, rest) = operations.split_at(candidates.take_while(fits).count().max(1));
         runs.push(run);
         operations = rest;
@@ -155,6 +165,7 @@ pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialec
                 _ = database.execute(&format!("DELETE FROM {}", first.table.quoted_name), Row::new()).await?
             }
             Action::Delete => {
+                // Only the error counts, because a delete need not find a row.
                 _ = first.check_matched(database.execute(&delete(first, run.len(), dialect), parameters()).await?)?
             }
             Action::Insert | Action::Upsert | Action::Note => {
@@ -166,10 +177,14 @@ pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialec
     outcome.await.map_err(|error| error.context(format_args!("table {}", first.table.quoted_name)))
 }
 
+/// Applies an update or a patch, and returns whether it has found a row. After a key update, it moves the old row to
+/// the new key. A patch that finds no row inserts one.
 async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dialect) -> Result<bool> {
     let Operation { parameters, key_count, .. } = operation;
     // A statement must set at least one column.
+    // So the key's columns are skipped only if there are others.
     let skipped = if parameters.len() > *key_count { *key_count } else { 0 };
+    // The parameters are the values to set, and then the key for the condition.
     let in_place = [&parameters[skipped..], &parameters[..*key_count]].concat();
     let mut is_found =
         operation.check_matched(database.execute(&update(operation, skipped, dialect), in_place).await?)?;
@@ -178,15 +193,19 @@ async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dial
             // After a restart, the row may have moved already. In a collation that ignores case, both keys can also
             // name the same row, which must stay.
             if is_found {
+                // The row under the new key is deleted to make way for the move, unless it is also the old row.
                 let mut sql =
                     Sql { text: delete(operation, 1, dialect) + " AND NOT (", dialect, parameters: *key_count };
-                sql.list(&operation.names()[..*key_count], true, " AND ");
+                let is_named = true;
+                sql.list(&operation.names()[..*key_count], is_named, " AND ");
                 let keys = [old, &parameters[..*key_count]].concat();
                 operation.check_matched(database.execute(&(sql.text + ")"), keys).await?)?;
             }
+            // This update skips no column, so it also sets the new key in the row that has the old one.
             let moved = database.execute(&update(operation, 0, dialect), [&parameters[..], old].concat()).await?;
             is_found |= operation.check_matched(moved)?;
         }
+        // An insert would lose the values that only the old row has.
         OldRow::Unknown if !is_found && operation.action == Action::Patch => {
             return Err(Error::data(
                 "a key update lacks an unchanged TOAST value, and its delete is skipped or in another partition; set \
@@ -226,13 +245,16 @@ impl Sql {
     }
 }
 
+/// The INSERT of `rows` rows with the operation's columns. Except for a plain insert, it has a clause for an existing
+/// key.
 fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     let names = operation.names();
     let mut sql =
         Sql::new(format!("INSERT INTO {} ({}) VALUES ", operation.table.quoted_name, names.join(", ")), dialect);
+    let is_named = false;
     for row in 0..rows {
         sql.text += if row == 0 { "(" } else { ",(" };
-        sql.list(&names, false, ",");
+        sql.list(&names, is_named, ",");
         sql.text += ")";
     }
     if operation.action != Action::Insert {
@@ -243,24 +265,27 @@ fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     sql.text
 }
 
-/// Sets all columns after the first `skipped`.
+/// The UPDATE of the row with the operation's key. It sets all columns after the first `skipped`.
 fn update(operation: &Operation, skipped: usize, dialect: Dialect) -> String {
     let names = operation.names();
     let keys = &names[..operation.key_count];
     let others = &names[skipped..];
     let mut sql = Sql::new(format!("UPDATE {} SET ", operation.table.quoted_name), dialect);
-    sql.list(others, true, ", ");
+    let is_named = true;
+    sql.list(others, is_named, ", ");
     sql.text += " WHERE ";
-    sql.list(keys, true, " AND ");
+    sql.list(keys, is_named, " AND ");
     sql.text
 }
 
+/// The DELETE of `rows` rows by the operation's key columns.
 fn delete(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     let keys = operation.names();
     let mut sql = Sql::new(format!("DELETE FROM {} WHERE ", operation.table.quoted_name), dialect);
+    let is_named = true;
     for row in 0..rows {
         sql.text += if row == 0 { "" } else { " OR " };
-        sql.list(&keys[..operation.key_count], true, " AND ");
+        sql.list(&keys[..operation.key_count], is_named, " AND ");
     }
     sql.text
 }

@@ -1,6 +1,10 @@
 //! Applies the end of a new read: it removes the rows that the read lacks, in one transaction.
 //!
 //! All partitions wait at the end meanwhile, as at a [truncate](super::truncates). [`super::reads`] has noted the rows.
+//!
+//! In a new read, change capture sends all rows of a table again. The sink notes them in a side table, and the read
+//! itself in a log table. A difference is a stored warning that the copy may not equal its source. Its key has the form
+//! `SUBJECT (KIND)`.
 
 use std::fmt::Display;
 
@@ -66,6 +70,8 @@ impl<'a> Sweep<'a> {
             let mut parts = topic.rsplit('.');
             let table = parts.next().unwrap_or_default();
             let namespace = parts.next().unwrap_or_default();
+            // If the read's source has a schema, the topic's name has that instead of the database, so the read's own
+            // database is assumed.
             let own_db = self.member("schema").and(self.member("db"));
             let source =
                 source_of([("table", table), ("schema", namespace), ("db", own_db.unwrap_or(namespace))].into_iter());
@@ -76,10 +82,13 @@ impl<'a> Sweep<'a> {
             let routed = self.settings.routers.iter().fold(topic.to_owned(), route);
             self.settings.naming.table(&routed, Some(&source)).is_ok_and(|other| other == self.table)
         };
+        // The metadata of an offset names the table that its topic was written to. Without that, the table is derived
+        // from the topic's name.
         let is_shared = |topic: &str, metadata: &str| match identity::table_in(metadata) {
             Some((_, name)) => name == dialect.table(&self.table),
             None => may_reach_table(topic),
         };
+        // A partition at offset 0 has written nothing.
         let others = committed.iter().filter(|(partition, offset)| !self.is_own(partition) && offset.offset > 0);
         others
             .into_iter()
@@ -90,6 +99,7 @@ impl<'a> Sweep<'a> {
     /// The group of another sink that has written another topic to the same table, and that topic.
     pub(super) fn other_sink<'b>(&self, groups: &'b [(String, SinkOffsets)]) -> Option<(&'b str, &'b str)> {
         let table = self.settings.dialect.table(&self.table);
+        // The metadata must have both the hash of this sink's database URL and this table.
         let own = Some((Some(self.settings.database.as_str()), table.as_str()));
         groups.iter().find_map(|(group, offsets)| {
             let mut others = offsets.iter().filter(|(partition, _)| !self.is_own(partition));
@@ -107,6 +117,8 @@ impl<'a> Sweep<'a> {
         let columns = database.table(&self.table).await?.unwrap_or_default();
         let mut reason = reason.to_owned();
         for column in &columns {
+            // The sink writes a field whose type has changed to a further column, which only an applied read puts in
+            // place of the old one.
             for Column { name, .. } in retype::further_columns(&columns, column) {
                 reason += &format!(
                     ". The new values of {} go to the column {name}, until a read is applied, or you give the first \
@@ -121,10 +133,12 @@ impl<'a> Sweep<'a> {
 
     /// Like [`Sweep::refuse`], with the command for another read.
     pub(super) async fn request_read(&self, database: &mut dyn Database, reason: &str) -> Result<()> {
+        // The source passes the connector's and the table's name for this command.
         let arguments = self.member("snapshot").unwrap_or("CONNECTOR TABLE");
         self.refuse(database, &format!("{reason}; run `vltava connect snapshot {arguments} --replace --wait`")).await
     }
 
+    /// A member of the `source` in the read's end record.
     fn member(&self, name: &str) -> Option<&str> {
         self.end.source.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
@@ -132,6 +146,8 @@ impl<'a> Sweep<'a> {
     /// Whether compaction is the only possible cause of missing rows in the read. A later record then replaces each of
     /// them.
     async fn may_lack_rows(&self, host: &dyn TaskHost) -> Result<bool> {
+        // The source's `count` is `exact` if it cannot have dropped rows on their way to the topic. A trimmed topic has
+        // lost its oldest records.
         let is_exact = self.end.has_key && self.member("count") == Some("exact") && !self.settings.may_drop_rows;
         let topic = &self.record.origin.partition.topic;
         Ok(is_exact && host.is_compacted(topic).await && !host.is_trimmed(topic).await?)
@@ -156,38 +172,50 @@ impl<'a> Sweep<'a> {
             return Ok(None);
         };
 
+        // A read without rows has no entry in the log yet. An existing entry keeps its key.
         names.log(database, *id, &[], dialect).await?;
         let entry = format!("target = '{}' AND read_id = {id}", names.target);
         let logged =
             all_rows(database, &format!("SELECT key_columns, end_offset FROM {log} WHERE {entry}")).await?.concat();
         let key: Vec<String> =
             logged.first().and_then(|cell| serde_json::from_str(cell.as_str()?).ok()).unwrap_or_default();
-        let columns = database.table(&names.side).await?;
+        let side_columns = database.table(&names.side).await?;
 
         // After its own restart the sink has dropped the side table already, and a restarted source repeats only a part.
         let ended_at = logged.get(1).and_then(|cell| cell.to_string().parse::<i64>().ok());
-        let written = Vec::from_iter(columns.iter().flatten().skip(OWN_COLUMNS).cloned());
-        if ended_at.is_some_and(|offset| offset < self.record.origin.offset || columns.is_none()) {
+        let written = Vec::from_iter(side_columns.iter().flatten().skip(OWN_COLUMNS).cloned());
+        // So a read that the log shows as ended is swept again only at the same end record, and only if its side table
+        // remains.
+        if ended_at.is_some_and(|offset| offset < self.record.origin.offset || side_columns.is_none()) {
             return Ok(None);
         }
-        let noted =
-            if columns.is_some() { count(database, &format!("{side} WHERE {IS_ROW} = 1")).await? } else { Some(0) };
+        // A read without rows has no side table. `None` means that the count has failed.
+        let noted = if side_columns.is_some() {
+            count(database, &format!("{side} WHERE {IS_ROW} = 1")).await?
+        } else {
+            Some(0)
+        };
         let is_whole = noted >= Some(*rows);
+        // Rows are removed after an incomplete read only if compaction explains the missing ones.
         if !is_whole && (is_moved || noted.is_none() || !self.may_lack_rows(host).await?) {
             let reason = format!("the sink has had only {} of its {rows} rows", noted.unwrap_or(0));
             self.request_read(database, &reason).await?;
             return Ok(None);
         }
 
-        let own = Vec::from_iter(written.iter().map(|column| dialect.quote(&column.name)));
+        let written_names = Vec::from_iter(written.iter().map(|column| dialect.quote(&column.name)));
         let has_replaced_column = written.iter().any(|column| find_column(&present, &column.name).is_none());
+        // The counts of corrected and removed rows serve only for the report, and are `None` if they are unknown.
         let (corrected, removed, mut statements) = if ended_at.is_some() && has_replaced_column {
             // The task was killed after the sweep, while it replaced columns. Only that is left to do.
             (None, None, Vec::new())
-        } else if own.is_empty() {
+        } else if written_names.is_empty() {
+            // The read has had no rows, so the source table is empty.
             (Some(0), count(database, &table).await?, vec![format!("DELETE FROM {table}")])
         } else if key.is_empty() {
-            let list = own.join(", ");
+            // Without a key, the read's rows replace all rows. State 0 leaves out those that the database has rejected.
+            let list = written_names.join(", ");
+            // Not every type of PostgreSQL has an equality, so its rows are compared as text.
             let texts = if dialect == Dialect::Postgres { format!("ROW({list})::text") } else { list.clone() };
             let old = format!("SELECT {texts} FROM {table}");
             let new = format!("SELECT {texts} FROM {side} WHERE {STATE} = 0");
@@ -201,17 +229,21 @@ impl<'a> Sweep<'a> {
                 vec![format!("DELETE FROM {table}"), refill],
             )
         } else {
+            // With a key, the read's rows are in the table already, and the rows that the side table lacks are stale.
+            // The index, which is not unique, serves these lookups.
             create_index(database, &names.side, "", "k", &key.join(", "), dialect).await?;
             let same_key =
                 |other: &str| Vec::from_iter(key.iter().map(|name| format!("s.{name} = {other}.{name}"))).join(" AND ");
             // A row with a change may have been right until then.
             let unchanged = format!("NOT EXISTS (SELECT 1 FROM {side} s WHERE {} AND s.{IS_ROW} = 0)", same_key("r"));
+            // State 1 marks a row that the table did not have as the read has it.
             let corrected = count(database, &format!("{side} r WHERE r.{STATE} = 1 AND {unchanged}")).await?;
             let stale = format!("{table} WHERE NOT EXISTS (SELECT 1 FROM {side} s WHERE {})", same_key(&table));
             (corrected, count(database, &stale).await?, vec![format!("DELETE FROM {stale}")])
         };
 
         statements.insert(0, dialect.begin_write().to_owned());
+        // The end offset in the log shows a repeated end record that this sweep has been committed.
         statements.push(format!("UPDATE {log} SET end_offset = {} WHERE {entry}", self.record.origin.offset));
         for sql in statements {
             let failed =
@@ -224,6 +256,7 @@ impl<'a> Sweep<'a> {
     }
 
     /// Ends the differences that the committed sweep has repaired.
+    /// Only a read that `is_whole`, with all its rows, ends more than those for skipped records.
     pub(super) fn resolve(&self, is_whole: bool) {
         let Sweep { settings, table, record, .. } = self;
         let resolve_topic =
@@ -244,6 +277,7 @@ impl<'a> Sweep<'a> {
     /// Sets the columns to NULL that the source has dropped, renamed or excluded. Other columns may be an application's.
     async fn clear_absent(&self, database: &mut dyn Database, written: &[Column]) -> Result<()> {
         let dialect = self.settings.dialect;
+        // The source lists those columns as a JSON array in the member `absent`.
         let names = self.member("absent").filter(|_| self.settings.adds_columns);
         let names: Vec<String> = names.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         if names.is_empty() {
@@ -272,11 +306,14 @@ impl<'a> Sweep<'a> {
     }
 
     /// Drops the side tables of this read and of earlier ones. After a sweep, the new types and the new key take effect.
+    /// `swept` is `None` if the read has not been applied.
     pub(super) async fn clean_up(&self, database: &mut dyn Database, swept: Option<&Swept>) -> Result<()> {
         let id = self.end.id;
         let dialect = self.settings.dialect;
         if let Some(Swept { columns, .. }) = swept {
             self.clear_absent(database, columns).await?;
+            // `promote` puts the columns with the new types in place. It returns false if the read has left a field's
+            // values in several columns.
             if retype::promote(database, &self.table, columns, dialect).await? {
                 evolve::finish_key(database, &self.table, dialect).await?;
             } else {
@@ -286,12 +323,14 @@ impl<'a> Sweep<'a> {
 
         let names = Names::new(&self.table, id, dialect);
         let entries = format!("{} WHERE target = '{}' AND read_id", dialect.table(&names.log), names.target);
+        // The id 0 stands for a read that is due. Negative ids are the types that a user has chosen, and stay.
         let ids =
             available_rows(database, &format!("SELECT read_id FROM {entries} BETWEEN 0 AND {id}")).await?.concat();
         for earlier in ids.iter().filter_map(|id| id.to_string().parse().ok()) {
             let side = dialect.table(&Names::new(&self.table, earlier, dialect).side);
             database.execute(&format!("DROP TABLE IF EXISTS {side}"), Vec::new()).await?;
         }
+        // This read's own entry stays, so that a repeated end record is recognized.
         if !ids.is_empty() {
             database.execute(&format!("DELETE FROM {entries} BETWEEN 0 AND {id} - 1"), Vec::new()).await?;
         }

@@ -1,4 +1,8 @@
 //! Finds the columns for a change's fields, and creates missing tables and columns.
+//!
+//! After a migration, change capture sends all rows of a table again in a new read. `Change::part` is the mark with
+//! which a record announces such a read or belongs to one. The tasks share the open reads in a log table, which gives
+//! each table a `Stage`: `Pending` while a read is due or running, `Emptied` after one without rows, and else `Steady`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -51,8 +55,10 @@ impl Owners {
         let owner = &*self.topics.entry(settings.dialect.table_identity(table)).or_insert_with(|| topic.clone());
         if owner != topic && settings.naming.separates(owner) && settings.naming.separates(topic) {
             let message = shared_table(owner, topic, table);
+            // The record is at fault only if a transform takes its topic from its content.
             return Err(if settings.routes_by_content { Error::data(message) } else { Error::fatal(message) });
         }
+        // A name from the events' `source` may merge topics on purpose, so this is only a warning.
         if owner != topic && settings.naming.needs_source() {
             settings.warnings.warn(&format!("{table} (merged)"), shared_table(owner, topic, table));
         }
@@ -86,6 +92,8 @@ impl Tables {
     }
 
     /// Returns false if the change has a key that its table no longer has.
+    /// Such a change is skipped, because a read writes its row. If the change announces a new key, this alters the
+    /// table.
     async fn check_key(
         &mut self,
         database: &mut dyn Database,
@@ -98,6 +106,7 @@ impl Tables {
             return Ok(true);
         }
         let key = Vec::from_iter(change.fields[..change.key_count].iter().map(|field| field.name.to_owned()));
+        // The rows and the changes of one read count as the same mark, so that they share the cached result.
         let part = change.part.map(|part| part.id().map_or(part, Part::Row));
         if let Some((.., fits)) =
             self.keys.get(&change.table).filter(|(known_key, known_part, _)| *known_key == key && *known_part == part)
@@ -106,6 +115,7 @@ impl Tables {
         }
 
         let columns = if has_valid_name(change, settings) { database.table(&change.table).await? } else { None };
+        // The key may change below, so the table's cached definition is dropped.
         self.known.remove(&change.table);
         let Some(columns) = columns.filter(|columns| evolve::may_have_new_key(columns, change, settings)) else {
             return Ok(true);
@@ -126,13 +136,17 @@ impl Tables {
         index: usize,
         settings: &Settings,
     ) -> Result<Option<Operation>> {
+        // A marked record announces a read or belongs to one. `Reported` only says that the source has reported a new
+        // key.
         let is_marked = change.part.is_some_and(|part| part != Part::Reported);
+        // The log needs no further look once no read is pending and a whole row has shown all types.
         let is_settled =
             |logged: &Logged| logged.stage == Stage::Steady && (logged.has_seen_row || !change.has_whole_row());
         let is_steady = || !is_marked && self.logged.get(&change.table).is_some_and(is_settled);
         if !change.may_evolve || !settings.evolves_types() || is_steady() || !has_valid_name(change, settings) {
             return self.prepare_fields(database, change, index, settings).await;
         }
+        // The box keeps the large future of this rare path out of the future for every record.
         Box::pin(self.prepare_with_types(database, change, is_marked, index, settings)).await
     }
 
@@ -150,6 +164,7 @@ impl Tables {
         let mut logged = Logged::load(database, &change.table, dialect).await?;
         let cached = self.known.remove(&change.table);
 
+        // Outside of a read, a column whose type differs from its field's may be a user's choice.
         if logged.stage == Stage::Steady {
             let columns = database.table(&change.table).await?.unwrap_or_default();
             // A field of a marked record has kept its type if that type fits the column that the session has cached.
@@ -158,6 +173,7 @@ impl Tables {
                     || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
             };
             for field in change.fields.iter().filter(has_old_type) {
+                // A column that holds a `varbit` key without padding keeps its type anyway.
                 if retype::keeps_varbit_key(&columns, field, change) {
                     continue;
                 }
@@ -172,6 +188,7 @@ impl Tables {
             }
         }
 
+        // Only a table that is meant to equal its source gets the read's end, which removes this entry again.
         if is_marked && change.is_mirrored {
             names.log(database, DUE_ID, &[], dialect).await?;
         }
@@ -179,6 +196,8 @@ impl Tables {
         Ok(logged)
     }
 
+    /// Like `prepare_fields`, but while a read is pending, a field whose type has changed goes to a further column.
+    ///
     /// Partitions are read in any order, so a record from before a migration can follow those that announce a read.
     async fn prepare_with_types(
         &mut self,
@@ -194,12 +213,14 @@ impl Tables {
             None => {
                 let logged = self.examine(database, &change, is_marked, settings).await?;
                 // A delete contains only the key's types, so the check is repeated for the next whole row.
+                // `Emptied` is cached as `Steady`, because this change gives the table a row.
                 let stage = if logged.stage == Stage::Pending { Stage::Pending } else { Stage::Steady };
                 let known = Logged { stage, has_seen_row: change.has_whole_row(), ..logged.clone() };
                 self.logged.insert(change.table.clone(), known);
                 logged
             }
         };
+        // A table that keeps a history or deleted rows changes its types only for marked records.
         if !change.is_mirrored && !is_marked {
             change.logged.stage = Stage::Steady;
         }
@@ -207,6 +228,7 @@ impl Tables {
             return self.prepare_fields(database, &change, index, settings).await;
         }
 
+        // The cached table serves unless it lacks a column, or needs a rename or a new type in place.
         let is_current = |table: &&Arc<Table>| {
             missing_columns(&table.columns, &change, settings).next().is_none()
                 && retype::adaptation(&table.columns, &change, settings).is_none()
@@ -218,12 +240,15 @@ impl Tables {
                 retype::further_names(&retype::adapt(database, &change, settings).await?, &change, settings)
             }
         };
+        // A field that has a further column takes that column's name.
         for (field, name) in change.fields.iter_mut().zip(&names) {
             field.name = name.as_deref().unwrap_or(field.name);
         }
         self.prepare_fields(database, &change, index, settings).await
     }
 
+    /// Binds the change's fields to the columns of its table, which it creates or alters first if necessary. Returns
+    /// `None` for a change with an outdated key, and for a delete from a table that does not exist yet.
     async fn prepare_fields(
         &mut self,
         database: &mut dyn Database,
@@ -252,6 +277,7 @@ impl Tables {
 
                 check_time_zone(database, &columns, change, settings).await?;
                 let deletes_rows = matches!(settings.deletes, Deletes::Apply) || settings.truncates;
+                // A table that the sink has just created has no foreign keys that refer to it.
                 if deletes_rows && !self.has_created && !self.checked.contains(&change.table) {
                     check_cascades(database, &change.table, settings).await?;
                     self.checked.insert(change.table.clone());
@@ -262,6 +288,7 @@ impl Tables {
             }
         };
 
+        // This record fits, so the count of consecutive misfits starts again.
         if !self.misfits.is_empty() {
             self.misfits.remove(&change.table);
         }
@@ -271,6 +298,8 @@ impl Tables {
     /// Keeps an error from being skipped as a bad record if the next records would meet it too.
     fn blame(&mut self, change: &Change<'_>, error: Error, settings: &Settings) -> Error {
         let lacks_column = error.message.starts_with(NO_COLUMN);
+        // If records choose their table by their content, a bad one may concern only this record. Records with a schema
+        // or from change capture are uniform: the next ones have the same fields.
         if error.kind != ErrorKind::Data || (settings.routes_by_content && !lacks_column) {
             return error;
         } else if is_uniform(change.record) {
@@ -283,16 +312,18 @@ impl Tables {
     }
 }
 
-/// [`load`] reports an invalid one.
+/// Whether the database accepts the table's name. [`load`] reports an invalid one.
 fn has_valid_name(change: &Change<'_>, settings: &Settings) -> bool {
     change.table.schema.iter().chain([&change.table.name]).all(|part| settings.dialect.check_name(part).is_ok())
 }
 
 /// Warns if a foreign key passes this table's deletes on to other rows.
 async fn check_cascades(database: &mut dyn Database, table: &TableName, settings: &Settings) -> Result<()> {
+    // A hexadecimal literal needs no escaping.
     let bytes = |name: &str| format!("x'{}'", hex(name.as_bytes()));
     let name = bytes(&table.name);
     let sql = match settings.dialect {
+        // The actions are CASCADE, SET NULL and SET DEFAULT.
         Dialect::Postgres => format!(
             "SELECT 1 FROM pg_catalog.pg_constraint WHERE confrelid = to_regclass({}) AND confdeltype IN ('c', 'n', 'd')",
             postgres_literal(&settings.dialect.table(table))
@@ -324,7 +355,9 @@ async fn check_time_zone(
     change: &Change<'_>,
     settings: &Settings,
 ) -> Result<()> {
+    // The server's offset from UTC in seconds. The sink's own session runs in UTC.
     const OFFSET: &str = "SELECT TIMESTAMPDIFF(SECOND, NOW(), CONVERT_TZ(NOW(), '+00:00', @@global.time_zone))";
+    // Without a schema, a trailing `Z` is the only sign of a zone.
     let loses_zone = |field: &&Field<'_>| {
         let column = find_column(columns, field.name).map(|index| &columns[index].kind);
         matches!(column, Some(Kind::Timestamp { has_zone: false, .. }))
@@ -366,6 +399,7 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
 }
 
 /// Reads the table's columns, and adds what is missing. It returns `None` for a delete from a table not yet created.
+/// It sets `has_created` if it has created the table.
 async fn load(
     database: &mut dyn Database,
     change: &Change<'_>,
@@ -375,6 +409,7 @@ async fn load(
     let name = &change.table;
     let dialect = settings.dialect;
     let checked = name.schema.iter().chain([&name.name]).try_for_each(|part| dialect.check_name(part));
+    // An invalid name is the record's fault only if a transform takes its topic from its content.
     checked.map_err(|error| match settings.routes_by_content {
         true => error,
         false => Error::fatal(format!("{error}; change `table.name.format` or `topics.to.tables.mapping`")),
@@ -388,6 +423,7 @@ async fn load(
         report_rename(columns, change, settings);
     }
 
+    // Each pass runs one statement and reads the table again, until the table can take the change.
     loop {
         let addition = next_alteration(database, columns.as_deref(), change, settings)?;
         let sql = match (addition, columns.as_deref()) {
@@ -405,7 +441,9 @@ async fn load(
         *has_created |= before.is_none() && outcome.is_ok();
         // A failure does not matter if another task has changed the table at the same time.
         if columns == before {
+            // If the statement has succeeded and the columns are the same, repeating it would never end.
             let error = outcome.err().unwrap_or_else(|| Error::data("the database has changed a name"));
+            // PostgreSQL has this code if a view uses the column.
             let is_in_use = error.message.ends_with("(SQLSTATE 0A000)");
             let error = if is_in_use { Error::failed(format!("{error}; {}", retype::DEPENDENT_REMEDY)) } else { error };
             return Err(error.context("cannot create or alter the table"));
@@ -416,6 +454,7 @@ async fn load(
 
 /// A renamed field gets a new column, which is null in the earlier rows until the connector reads the table again.
 fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
+    // A record that announces a read or belongs to one needs no report, because that read fills the column.
     if !change.may_evolve || !matches!(change.part, None | Some(Part::Reported)) {
         return;
     }
@@ -433,6 +472,7 @@ fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
 }
 
 /// The statement that creates the table or adds one column, unless the table has all columns.
+/// `columns` is `None` if the table does not exist.
 fn next_alteration(
     database: &dyn Database,
     columns: Option<&[Column]>,
@@ -451,6 +491,7 @@ fn next_alteration(
             return Err(Error::data(format!("two fields would share the column `{}`", column.name)));
         }
     }
+
     match (columns, missing.first()) {
         (Some(_), None) => Ok(None),
         (Some(_), Some(column)) if column.is_key => {
@@ -463,6 +504,7 @@ fn next_alteration(
         (None, _) if !settings.creates_tables => Err(Error::failed("it does not exist; create it or set auto.create")),
         (None, None) => Err(Error::data("the value has no fields")),
         (None, Some(_)) => {
+            // `KeyTypes` gives the strings of a key the limited length that MySQL needs.
             let types = KeyTypes::new(database, &missing, dialect);
             let mut parts: Vec<String> = missing.iter().map(|column| types.definition(column)).collect();
             let keys: Vec<String> =
@@ -475,12 +517,15 @@ fn next_alteration(
     }
 }
 
+/// Converts the change's fields to the parameters of their columns, and reports values that a column changes. `index`
+/// is the position of the record in its batch.
 fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Operation> {
     let mut columns = Vec::new();
     let mut parameters = Vec::new();
     let mut is_bound = vec![false; table.columns.len()];
 
     for (expected, field) in change.fields.iter().enumerate() {
+        // Only a null without a schema can lack a column here.
         let Some(position) = position(&table.columns, expected, field) else { continue };
         let Column { name, kind, limit, .. } = &table.columns[position];
         if std::mem::replace(&mut is_bound[position], true) {
@@ -492,20 +537,25 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         let converter = Converter { settings, is_event: change.is_event || is_varbit_key, has_rounded: false.into() };
         let parameter = converter.parameter(field.schema, &field.value, kind);
         let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
+        // Padding would make different keys, such as `1` and `01`, equal.
         if is_varbit_key && parameter.as_str().is_some_and(bits::is_padded) {
             return Err(Error::fatal(format!("the column `{name}` {PADDED_KEY}")));
         }
 
+        // An array's parameter is one text, so its limit is checked on the original items. Intervals get the form that
+        // the limit needs only as a parameter.
         let limited =
             if matches!(kind, Kind::Array(item) if **item != Kind::Interval) { &*field.value } else { &parameter };
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
+        // Each column is reported only once.
         if (converter.has_rounded.take() || exceeds_limit) && !table.has_rounded[position].swap(true, Ordering::Relaxed)
         {
             let message = "a value was rounded, truncated or padded to the column's type; use a wider type, or text";
             settings.warnings.copy_differs(&format!("{}.{name} (rounded)", change.table), None, message);
         }
+        // Debezium's bit strings start with their lowest byte, and a binary column stores them in that order.
         if matches!(kind, Kind::Bytes | Kind::Any) && bits::is_reversed(field.schema, &field.value) {
             warn("reversed", REVERSED_BITS);
         }

@@ -1,4 +1,10 @@
 //! The task of the SQL sink. It writes batches in transactions, and keeps its offsets before the records that wait.
+//!
+//! Records wait for three reasons. The delete of a key update waits for its create, so that the row can be moved. A
+//! change that conflicts with another row waits for that row's change. A truncate waits until all partitions have
+//! reached it, and so does the end of a new read, in which change capture has sent all rows of a table again.
+//!
+//! A difference (`copy_differs`) is a warning that stays until a user dismisses it or a new read repairs the copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,12 +74,15 @@ pub(super) struct SqlSinkTask {
     /// The partitions with a move after a waiting conflict. A restart would repeat that move.
     in_doubt: Vec<TopicPartition>,
     truncates: Truncates,
+    /// Detects the offsets of a recreated topic, with `pk.mode=kafka`.
     reuse: Reuse,
+    /// Detects a table that someone has replaced.
     identities: Identities,
     /// By topic, what the last reads have done.
     last_reads: serde_json::Map<String, serde_json::Value>,
     last_batch: Instant,
     next_check: Instant,
+    /// Reports a long wait for other partitions in the task's status.
     stall: Retrying,
 }
 
@@ -87,10 +96,12 @@ impl SinkTask for SqlSinkTask {
             }
             self.truncates.open(partition, committed);
             self.identities.open(partition, committed);
+            // The sink normally commits with metadata, so an offset without any may have been set by a tool.
             let is_moved = committed.offset > 0 && committed.metadata.is_empty();
             if is_moved {
                 self.topics.moved.insert(partition.topic.clone());
             }
+            // `NO_ROWS` marks an offset before which the topic has had only the reads of an empty table.
             let has_rows = committed.offset > 0 && !committed.metadata.ends_with(NO_ROWS);
             if has_rows {
                 self.topics.written.insert(partition.topic.clone());
@@ -101,6 +112,8 @@ impl SinkTask for SqlSinkTask {
 
     async fn put(&mut self, batch: &[SinkRecord]) -> Result<()> {
         // A task that checks other partitions is called long before `IDLE_MOVE_TIMEOUT`.
+        // An empty batch comes when the time of `wake_after` has passed. Unless that was for such a check, the deletes
+        // have waited long enough.
         let move_timeout = match batch {
             [] if self.is_waiting() => IDLE_MOVE_TIMEOUT,
             [] => Duration::ZERO,
@@ -109,10 +122,14 @@ impl SinkTask for SqlSinkTask {
         if !batch.is_empty() {
             self.last_batch = Instant::now();
         }
+
         // Nothing may come between the attempts at an unfinished batch.
         if self.is_waiting() && self.applied.is_empty() && (batch.is_empty() || Instant::now() >= self.next_check) {
+            // The boxes keep the futures of these rare paths out of the future of every `put`.
             Box::pin(self.check()).await?;
         }
+
+        // The records that were held behind a finished truncate come before the batch, and are kept if they fail.
         let released = std::mem::take(&mut self.truncates.released);
         if !released.is_empty()
             && let Err(error) = Box::pin(self.accept(&released, MOVE_TIMEOUT)).await
@@ -128,10 +145,12 @@ impl SinkTask for SqlSinkTask {
     }
 
     async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
+        // Each offset stays before its partition's waiting deletes. In reverse order, the earliest one wins.
         for (SinkRecord { origin, .. }, _) in self.waiting.iter().rev() {
             consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
         }
         let mut safe = self.limit(consumed);
+        // The finished transactions of a failed batch must not be repeated, so their offsets take precedence.
         safe.extend(self.limit_applied());
         Ok(safe)
     }
@@ -194,6 +213,7 @@ impl SqlSinkTask {
     }
 
     /// Keeps offsets before the records that wait for other partitions.
+    /// It also adds the metadata that identifies each topic's table.
     fn limit(&self, offsets: SinkOffsets) -> SinkOffsets {
         let mut offsets = self.limit_by_conflicts(offsets);
         self.truncates.limit(&mut offsets);
@@ -201,13 +221,16 @@ impl SqlSinkTask {
         offsets
     }
 
-    /// The records that a truncate has released can be among the applied ones, so they do not limit these.
+    /// The offsets that are safe to commit for an unfinished batch. The records that a truncate has released can be
+    /// among the applied ones, so they do not limit these.
     fn limit_applied(&self) -> SinkOffsets {
         let mut offsets = self.limit_by_conflicts(self.applied.clone());
         self.identities.stamp(&mut offsets, &self.settings);
         offsets
     }
 
+    /// Lowers each offset to its partition's first waiting conflict, and marks it if a restart from there would repeat
+    /// a move.
     fn limit_by_conflicts(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         for conflict in self.conflicts.iter() {
             let partition = &conflict.record.origin.partition;
@@ -221,6 +244,8 @@ impl SqlSinkTask {
         offsets
     }
 
+    /// Takes the session, or opens one. The caller puts it back only after a success, so an error closes the
+    /// connection.
     async fn take_session(&mut self) -> Result<Session> {
         match self.session.take() {
             Some(session) => Ok(session),
@@ -229,6 +254,7 @@ impl SqlSinkTask {
     }
 
     /// Writes the records of each partition up to a truncate that the other partitions have too, and holds the rest.
+    /// `move_timeout` is how long the delete of a key update may wait for its create.
     async fn accept(&mut self, records: &[SinkRecord], move_timeout: Duration) -> Result<()> {
         let [now, later] = self.truncates.split(records, &self.settings, &*self.context.host).await?;
         for attempt in 1.. {
@@ -242,6 +268,8 @@ impl SqlSinkTask {
                 }
             }
         }
+        // Another task may apply this truncate or end. That can empty the table, and drop the side tables with the
+        // notes of a read.
         for record in later.iter().filter(|record| is_truncate(&record.record) || end_of(record).is_some()) {
             if let Some(session) = &mut self.session {
                 session.sides.forget();
@@ -255,6 +283,7 @@ impl SqlSinkTask {
     /// Writes the records that wait and those of `batch`, in one transaction or several. `later` has the records of the
     /// batch that are held behind a truncate.
     async fn write(&mut self, batch: &[&SinkRecord], later: &[&SinkRecord], move_timeout: Duration) -> Result<()> {
+        // An earlier attempt has applied a part of this batch, and may have failed to commit its offsets.
         if !self.applied.is_empty() {
             self.context.host.commit(self.limit_applied()).await?;
         }
@@ -271,9 +300,11 @@ impl SqlSinkTask {
             return Ok(());
         }
 
+        // The waiting deletes come first in `records`, and keep their times of arrival.
         let arrival = |index: usize| waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
         let can_wait = self.settings.deletes == Deletes::Apply && self.settings.action != Action::Insert;
         let mut moves = moves::find(&records);
+        // A delete stops waiting at its timeout, or if a truncate follows it. It is then applied as an ordinary delete.
         moves.waiting.retain(|index| {
             let is_before_truncate =
                 later.iter().any(|record| record.origin.partition == records[*index].origin.partition);
@@ -285,6 +316,7 @@ impl SqlSinkTask {
         let (mut operations, skipped) = session
             .prepare(&records, &moves, &self.settings, &*self.context.host, &mut self.topics, &mut rejected)
             .await?;
+        // The records of a new read are noted in a side table first, so that its end knows which rows to keep.
         if records.iter().any(|record| part_of(record).is_some()) {
             let Session { database, sides, .. } = &mut session;
             Box::pin(sides.note(&mut **database, &mut operations, &records, &self.settings, &mut rejected)).await?;
@@ -306,12 +338,14 @@ impl SqlSinkTask {
             self.identities.check(topic, table, &mut *session.database, &self.settings).await?;
         }
 
+        // Each pass is one transaction, for the records from `start` to `end`. Moves get transactions of their own.
         let mut rest = &operations[..];
         let mut start = 0;
         while start < records.len() {
-            let (current, later) = rest.split_at(moves::transaction_length(rest));
-            let end = later.first().map_or(records.len(), |next| next.index);
+            let (current, remaining) = rest.split_at(moves::transaction_length(rest));
+            let end = remaining.first().map_or(records.len(), |next| next.index);
             let has_moves = current.first().is_some_and(moves::is_move);
+            // The clone replaces the task's conflicts only if the transaction commits.
             let mut conflicts = self.conflicts.clone();
             let unmatched = session.write(current, &records, &self.settings, &mut conflicts, &mut rejected).await?;
             if has_moves {
@@ -332,6 +366,7 @@ impl SqlSinkTask {
                 // Someone may have changed a column's type, so the next batch reads the tables again.
                 session.tables.forget();
                 let record = records[index];
+                // `Part::Due` says that a new read will send this row again.
                 if part_of(record) == Some(Part::Due) && self.settings.follows_reads(record.origin.key.is_some()) {
                     self.context.host.skip(record, "it does not fit, and the connector reads its table again");
                     let message = "the sink has skipped a change that does not fit. The read of its table that the \
@@ -355,14 +390,16 @@ impl SqlSinkTask {
                 self.context.host.set_detail("skipped_events", self.skipped.into());
             }
 
-            if has_moves || !later.is_empty() {
+            // A retry must not repeat this transaction if it has moves, or if a later one of the batch fails.
+            if has_moves || !remaining.is_empty() {
                 self.applied.extend(moves.offsets(&records, end));
                 self.context.host.commit(self.limit_applied()).await?;
             }
-            rest = later;
+            rest = remaining;
             start = end;
         }
 
+        // The tables' sizes after the write let the next check notice a loss of rows.
         let has_removed =
             operations.iter().any(|operation| matches!(operation.action, Action::Delete | Action::Truncate));
         for (topic, table) in &tables {
@@ -375,6 +412,8 @@ impl SqlSinkTask {
         Ok(())
     }
 
+    /// Notes the partitions whose offsets stay before a conflict although they have a move, which a restart would
+    /// repeat.
     fn note_moves(&mut self, moves: &[Operation], records: &[&SinkRecord]) {
         for partition in moves.iter().map(|operation| &records[operation.index].origin.partition) {
             if !self.in_doubt.contains(partition) && has_conflict(&self.conflicts, partition) {
@@ -383,6 +422,7 @@ impl SqlSinkTask {
         }
     }
 
+    /// Takes the conflicts of a committed transaction. A partition without any can commit beyond its moves again.
     fn set_conflicts(&mut self, conflicts: Conflicts) {
         self.in_doubt.retain(|partition| has_conflict(&conflicts, partition));
         self.conflicts = conflicts;
@@ -394,9 +434,12 @@ impl SqlSinkTask {
         if !self.conflicts.is_empty() {
             self.retry_conflicts().await?;
         }
+        // One step can make the next one possible.
         while self.advance_truncates().await? {}
+
         let conflicts = self.conflicts.iter().map(|conflict| (conflict.since, &conflict.record, Some(&conflict.error)));
         let truncates = self.truncates.held.values().map(|held| (held.since, &held.records[0], held.error.as_ref()));
+        // A wait with an error is reported first, because it names a cause.
         let oldest = conflicts.chain(truncates).min_by_key(|(since, _, error)| (error.is_none(), *since));
         let waited = oldest.map_or(Duration::ZERO, |(since, ..)| since.elapsed());
         match oldest.filter(|_| waited >= ROUTINE_WAIT) {
@@ -418,11 +461,15 @@ impl SqlSinkTask {
             )),
             None => self.stall.succeeded(),
         }
+
+        // The checks become less frequent as the wait grows.
         let pause = (waited / 4).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL).max(start.elapsed() * PAUSE_FACTOR);
         self.next_check = Instant::now() + pause;
         Ok(())
     }
 
+    /// Tries the waiting changes again. If none succeeds, it deletes the outdated rows of those that have waited long,
+    /// which ends a cycle of exchanged unique values.
     async fn retry_conflicts(&mut self) -> Result<()> {
         let before = self.conflicts.clone();
         let mut conflicts = self.conflicts.clone();
@@ -439,6 +486,7 @@ impl SqlSinkTask {
         let unmatched = session.write(&operations, &records, &self.settings, &mut conflicts, &mut rejected).await?;
 
         let has_progressed = conflicts.iter().count() < records.len();
+        // Without progress the transaction changes nothing, so it needs no fence.
         if has_progressed {
             self.context.host.commit(fence.clone()).await?;
         }
@@ -447,6 +495,7 @@ impl SqlSinkTask {
         }
 
         session.commit().await?;
+        // No record is skipped here, hence the empty list.
         self.report(&records, &operations, &[], &unmatched);
         self.set_conflicts(conflicts.clone());
 
@@ -474,14 +523,17 @@ impl SqlSinkTask {
                 let step = self.truncates.step(partition, &committed);
                 let held = &self.truncates.held[partition];
                 let truncate = held.records[0].clone();
+                // The number of partitions to which the source has written this truncate.
                 let count = held.count;
                 match step {
+                    // A partition first finishes its earlier records, and needs the offsets of all those partitions.
                     _ if has_earlier || committed.len() < count => continue,
                     Step::Wait => continue,
                     Step::Skip => {
                         host.skip(&truncate, "only some partitions have this truncate, and a later one follows")
                     }
                     Step::Apply if let Some(end) = end_of(&truncate) => {
+                        // A partition beyond them with an offset was added later, and has not waited for this end.
                         let has_new_partitions = committed.iter().skip(count).any(Option::is_some);
                         match Box::pin(self.end_read(&truncate, &end, has_new_partitions)).await {
                             // The stale rows of the referencing table may go next.
@@ -517,6 +569,7 @@ impl SqlSinkTask {
                             outcome => outcome?,
                         }
                     }
+                    // These steps only commit an offset, which follows below.
                     Step::Announce | Step::Continue => {}
                 }
 
@@ -526,6 +579,7 @@ impl SqlSinkTask {
                 }
                 let no_rows = || (!self.topics.written.contains(&partition.topic)).then(|| NO_ROWS.to_owned());
                 let identity = self.identities.metadata(&partition.topic, &self.settings).or_else(no_rows);
+                // The other partitions of this loop see the step without another request.
                 committed[partition.partition as usize] =
                     self.truncates.commit(partition, step, identity, &*host).await?;
                 has_advanced = true;
@@ -535,8 +589,10 @@ impl SqlSinkTask {
     }
 
     /// Removes the rows that a new read of the source lacks. All partitions that have its end wait there.
+    /// `has_new_partitions` says that the topic has gained partitions since the end was written.
     async fn end_read(&mut self, record: &SinkRecord, end: &End, has_new_partitions: bool) -> Result<()> {
         let mut session = self.take_session().await?;
+        // There is no sweep for a table that is not meant to equal its source.
         let Some(sweep) = Sweep::new(record, end, &self.settings) else {
             self.session = Some(session);
             return Ok(());
@@ -545,6 +601,7 @@ impl SqlSinkTask {
         let host = &self.context.host;
         let database = &mut *session.database;
         let mut result = None;
+        // The sweep is refused, with a difference, if the read may not cover all rows that belong in the table.
         if !self.settings.creates_tables {
             sweep.request_read(database, "the sink needs `auto.create=true` for its notes of the rows").await?;
         } else if has_new_partitions {
@@ -567,6 +624,7 @@ impl SqlSinkTask {
             sweep.resolve(*is_whole);
             tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
 
+            // A read's id is the time of its start, so the smallest one is the oldest.
             let oldest =
                 self.last_reads.iter().min_by_key(|(_, read)| read["id"].as_i64()).map(|(topic, _)| topic.clone());
             oldest
@@ -580,6 +638,7 @@ impl SqlSinkTask {
         Ok(())
     }
 
+    /// Reports a partition that starts at an offset after which moves may have been applied already.
     fn warn_of_replay(&self, partition: &TopicPartition, mark: &CommittedOffset) {
         let message = format!(
             "the key updates in the batch from offset {} may be applied twice, which can give a row another row's \
@@ -594,6 +653,8 @@ impl SqlSinkTask {
     }
 
     /// Reports the records of a committed batch that changed nothing, or whose rows lack a value.
+    /// `skipped` and `unmatched` have positions in `records`. The latter are those whose update or patch has found no
+    /// row.
     fn report(&self, records: &[&SinkRecord], operations: &[Operation], skipped: &[usize], unmatched: &[usize]) {
         let Self { context, settings, .. } = self;
         for record in skipped.iter().map(|index| records[*index]) {
@@ -602,7 +663,8 @@ impl SqlSinkTask {
                     table, and take a snapshot of its source";
                 settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);
             }
-            // Such a tombstone only repeats the delete event before it.
+            // With `delete.enabled=true`, a skipped tombstone only repeats the delete event before it, and is not
+            // reported.
             if awaits_key(record, settings) {
                 context.host.skip(record, "its table has no key");
             } else if !(record.record.value.value.is_null() && settings.deletes == Deletes::Apply) {
@@ -615,6 +677,8 @@ impl SqlSinkTask {
             let is_unmatched = unmatched.binary_search(&operation.index).is_ok();
             if is_unmatched && operation.action == Action::Update {
                 context.host.skip(record, "no row has its key, and `insert.mode` is `update`");
+            // A patch without a row has inserted one, which lacks the large values (TOAST) that PostgreSQL omits from
+            // an update.
             } else if is_unmatched || operation.action == Action::Insert && !operation.is_complete {
                 let TopicPartition { topic, partition, .. } = &record.origin.partition;
                 let offset = record.origin.offset;

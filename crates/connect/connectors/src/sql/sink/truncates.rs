@@ -10,6 +10,8 @@
 //!
 //! Each step can be repeated after a crash or a rebalance. A source that crashes may have written a truncate to only some
 //! partitions. It then writes it again with a larger id, and the incomplete one is skipped.
+//!
+//! In a new read, change capture sends all rows of a table again. At its end, the sink removes the other rows.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +36,7 @@ pub(super) struct Held {
     /// The truncate, and the records that were fetched with it.
     pub records: Vec<SinkRecord>,
     pub since: Instant,
+    /// The number of partitions to which the source has written the truncate.
     pub count: usize,
     /// The foreign key that has kept the rows from being deleted.
     pub error: Option<Error>,
@@ -68,6 +71,7 @@ fn copies(record: &Record) -> Option<(i64, usize)> {
 }
 
 impl Truncates {
+    /// Remembers a committed offset that has this module's metadata, so that later commits of the same offset keep it.
     pub(super) fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
         if [WAITING, APPLIED, NO_ROWS].iter().any(|state| committed.metadata.starts_with(state)) {
             self.marks.insert(partition.clone(), committed.clone());
@@ -98,6 +102,8 @@ impl Truncates {
                 later.push(record);
                 continue;
             } else if let Some(end) = end_of(record) {
+                // The end of a read is held like a truncate, or else dropped. `refuse` reports that the read has not
+                // been applied.
                 let count = copies(&record.record).map_or(1, |(_, count)| count);
                 let partitions = host.committed(&partition.topic).await?.len().max(1);
                 let obstacle = if settings.has_other_router {
@@ -113,6 +119,7 @@ impl Truncates {
                             use `pk.mode=record_key`, unless the copy is a history";
                         refuse(settings, &partition.topic, &end, reason);
                     }
+                    // A table that keeps a history or deleted rows has nothing to remove.
                     _ if !settings.mirrors_source(end.has_key) => {}
                     // The sink has taken none of its rows.
                     _ if !end.has_key && settings.key_mode == KeyMode::RecordKey => {}
@@ -128,6 +135,8 @@ impl Truncates {
                 continue;
             }
 
+            // A truncate without a count of copies was written only once, which suffices only for a topic with one
+            // partition.
             let count = copies(&record.record).map(|(_, count)| count);
             let partitions = host.committed(&partition.topic).await?.len();
             if count.map_or(partitions > 1, |count| count > partitions || count <= partition.partition as usize) {
@@ -146,27 +155,36 @@ impl Truncates {
         Ok([now, later])
     }
 
+    /// Holds the records that `split` has put aside. The first one of each partition is its truncate, or the end of a
+    /// read.
     pub(super) fn hold(&mut self, records: &[&SinkRecord]) {
         for record in records {
+            // In a topic with one partition, an end has no header for its copies, so the read's id serves.
             let (id, count) = copies(&record.record).or_else(|| Some((end_of(record)?.id, 1))).unwrap_or_default();
             let new = || Held { records: Vec::new(), since: Instant::now(), count, error: None, id };
             self.held.entry(record.origin.partition.clone()).or_insert_with(new).records.push((*record).clone());
         }
     }
 
-    /// `committed` has the offsets of all partitions of the topic.
+    /// The next step of a held partition, as the module's documentation lists them. `committed` has the offsets of all
+    /// partitions of the topic.
     pub(super) fn step(&self, partition: &TopicPartition, committed: &[Option<CommittedOffset>]) -> Step {
         let Some(Held { id, count, .. }) = self.held.get(partition) else { return Step::Wait };
+        // The id of the truncate for which a partition has committed this state. The table's identity may follow a
+        // space.
         let id_in = |state: &str, index: usize| -> Option<i64> {
             committed.get(index)?.as_ref()?.metadata.strip_prefix(state)?.split(' ').next()?.parse().ok()
         };
         let own = partition.partition as usize;
         let waits = |index| id_in(WAITING, index) == Some(*id);
+
         if id_in(APPLIED, 0) == Some(*id) {
+            // Partition 0 keeps `APPLIED` until no other partition needs to see it.
             if own > 0 || !(1..*count).any(waits) { Step::Continue } else { Step::Wait }
         } else if !waits(own) {
             Step::Announce
         } else if (0..*count).any(|index| id_in(WAITING, index) > Some(*id)) {
+            // A partition waits at a later truncate, so it will never reach this one.
             Step::Skip
         } else if own == 0 && (1..*count).all(waits) {
             Step::Apply
@@ -189,6 +207,7 @@ impl Truncates {
         let identity = identity.filter(|_| end_of(&held.records[0]).is_some());
         if let Step::Continue | Step::Skip = step {
             offset.offset += 1;
+            // The truncate itself is done, so only the records after it are released.
             self.released.extend(self.held.remove(partition).into_iter().flat_map(|held| held.records).skip(1));
         } else {
             offset.metadata = format!("{}{}", if step == Step::Apply { APPLIED } else { WAITING }, held.id);
@@ -219,6 +238,7 @@ impl Truncates {
             }
         }
         for (partition, mark) in &self.marks {
+            // A commit of the same offset must not erase the state that the other tasks read.
             if let Some(next) = offsets.get_mut(partition).filter(|offset| offset.offset == mark.offset) {
                 next.clone_from(mark);
             }

@@ -108,6 +108,7 @@ pub(super) struct ColumnChoice {
 }
 
 impl ColumnChoice {
+    /// Reads the default columns from `key`, and those for particular tables from `mapping_key`.
     fn new(config: &Config, key: &'static str, mapping_key: &str) -> Result<ColumnChoice, ConfigError> {
         let mapping = |entry: &str| {
             let (pattern, columns) = entry.rsplit_once(':').ok_or("use REGEX:COLUMN or REGEX:[COLUMN|COLUMN]")?;
@@ -118,6 +119,7 @@ impl ColumnChoice {
         Ok(ColumnChoice { key, default: config.list(key).into_iter().map(Into::into).collect(), by_table })
     }
 
+    /// The columns of the first pattern that matches the table, or else the default ones. `None` stands for the query.
     pub(super) fn names(&self, table: Option<&TableName>, database: &str) -> &[String] {
         let applies = |pattern| table.is_some_and(|table| super::tables::matches(pattern, table, database));
         self.by_table.iter().find(|(pattern, _)| applies(pattern)).map_or(&self.default, |(_, names)| names)
@@ -147,14 +149,17 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn new(config: &Config) -> Result<Settings, ConfigError> {
         let address = Address::parse(config)?;
+        // The query becomes a subquery, so neither it nor its suffix may end in a semicolon.
         let statement = |key| config.text(key).trim_end_matches([';', ' ', '\n']).to_owned();
         let choice = |mode, key, mapping_key| {
             config.text("mode").contains(mode).then(|| ColumnChoice::new(config, key, mapping_key)).transpose()
         };
         let timestamp = choice("timestamp", "timestamp.column.name", "timestamp.columns.mapping")?;
+        // An incrementing column defaults to the primary key, but a timestamp column has no default.
         if timestamp.as_ref().is_some_and(|choice| choice.default.is_empty() && choice.by_table.is_empty()) {
             return Err(ConfigError::new("timestamp.column.name", "the mode needs this key"));
         }
+
         check_query(config)?;
         check_suffix(config)?;
         Ok(Settings {
@@ -184,6 +189,7 @@ impl Settings {
     }
 }
 
+/// Rejects a `query` together with a list of tables, or without the topic's name.
 fn check_query(config: &Config) -> Result<(), ConfigError> {
     let lists = ["table.whitelist", "table.blacklist", "table.include.list", "table.exclude.list"];
     match (config.get("query"), lists.into_iter().find(|key| config.get(key).is_some())) {
@@ -195,9 +201,11 @@ fn check_query(config: &Config) -> Result<(), ConfigError> {
     }
 }
 
-/// The next query starts after the last timestamp, so it would skip the rows of that time that a limit has cut off.
+/// Rejects a limit in the mode `timestamp`. The next query starts after the last timestamp, so it would skip the rows
+/// of that time that a limit has cut off.
 fn check_suffix(config: &Config) -> Result<(), ConfigError> {
     let mut words = config.text("query.suffix").split(|letter: char| !letter.is_ascii_alphabetic());
+    // `ONLY` ends the standard form `FETCH FIRST n ROWS ONLY`.
     let has_limit = words.any(|word| word.eq_ignore_ascii_case("limit") || word.eq_ignore_ascii_case("only"));
     if has_limit && config.text("mode") == "timestamp" {
         let message = "a limit loses rows that share a timestamp; remove it, or use the mode timestamp+incrementing";

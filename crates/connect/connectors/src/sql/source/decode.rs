@@ -27,6 +27,7 @@ pub(super) struct Decoder {
 
 impl Decoder {
     /// `first` decides the types of the columns that SQLite does not type.
+    /// It is the first row. `name` is the table's name, which the schema gets, and `None` for a query.
     pub(super) fn new(name: Option<&str>, columns: &[Column], first: &Row, settings: &Settings) -> Decoder {
         let kinds: Vec<Kind> = columns.iter().zip(first).map(|(column, cell)| mapped(column, cell, settings)).collect();
         let field = |(column, kind): (&Column, &Kind)| {
@@ -43,6 +44,7 @@ impl Decoder {
         }
     }
 
+    /// Converts a row to a struct. It warns once for each column whose values the conversion changes.
     pub(super) fn decode(&mut self, mut row: Row, settings: &Settings) -> Result<Data> {
         if row.len() != self.columns.len() {
             return Err(Error::retriable("the columns changed while the query started"));
@@ -66,6 +68,7 @@ impl Decoder {
     }
 }
 
+/// The kind that a column has in the records, after `numeric.mapping`. `first` is its cell in the first row.
 fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
     let mapping = settings.numeric_mapping;
     match (&column.kind, first) {
@@ -73,6 +76,8 @@ fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
         (Kind::Any, Value::Float64(_)) => Kind::Double,
         (Kind::Any, Value::Bytes(_)) => Kind::Bytes,
         (Kind::Bits(_), _) if settings.dialect == Dialect::MySql => Kind::Bytes,
+        // The mappings are ordered, and each includes those before it. The integer is the smallest that holds all
+        // digits.
         (Kind::Decimal(Some((precision @ ..=18, 0))), _) if mapping >= NumericMapping::PrecisionOnly => {
             Kind::Integer(match precision {
                 ..=2 => 8,
@@ -89,6 +94,7 @@ fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
     }
 }
 
+/// The scale of a decimal column with this precision and scale, if it declares them.
 fn scale(limits: Option<(i32, i32)>) -> i32 {
     limits.map_or(UNCONSTRAINED_SCALE, |(_, scale)| scale)
 }
@@ -112,6 +118,7 @@ fn schema(kind: &Kind) -> Schema {
 }
 
 /// How [`convert`] changes the value of a column with the type `declared`.
+/// `kind` is the column's type in the records. Returns `None` if the value stays the same.
 fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
     Some(match (kind, cell) {
         (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => {
@@ -120,6 +127,7 @@ fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
         (Kind::Time(_) | Kind::Timestamp { .. }, Value::String(text)) if digits::fraction(text) > 3 => {
             "a time lost its microseconds, because Connect's types have milliseconds"
         }
+        // The `true` reads the cell as UTC, so that only its own time of day counts.
         (Kind::Date, _) if epoch_ms(cell, true, &TimeZone::UTC)? % DAY_MS != 0 => "a date lost its time of day",
         (Kind::Double, Value::String(_) | Value::Int64(_))
             if declared != kind && !digits::fits::<f64>(&cell.to_string()) =>
@@ -135,6 +143,8 @@ fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
     })
 }
 
+/// Converts a cell to a Connect value of this kind, or returns `None` if it does not fit. `zone` applies to timestamps
+/// without one.
 fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
     let text = cell.as_str();
     let infinity = || INFINITIES.iter().find(|(name, _)| text == Some(name)).map(|(_, ms)| *ms);
@@ -156,6 +166,7 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
         (Kind::Decimal(limits), _) => {
             let scale = scale(*limits);
             let digits = match cell {
+                // SQLite may store a decimal as a double, which is rounded to the scale here.
                 Value::Float64(number) => format!("{number:.*}", usize::try_from(scale).ok()?),
                 _ => cell.to_string(),
             };
@@ -164,7 +175,9 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
         (Kind::Bytes, _) => Value::Bytes(text.and_then(hex).unwrap_or_else(|| cell.to_string().into()).into()),
         (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => Value::Null,
         (Kind::Date, _) => {
+            // A date is read as UTC, hence the `true`, so that `zone` cannot move it to another day.
             let ms = infinity().or_else(|| epoch_ms(cell, true, zone))?;
+            // The clamp turns the infinities into the largest and the smallest date.
             Value::Date(ms.div_euclid(DAY_MS).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
         }
         (Kind::Time(_), _) => Value::Time(cell.as_i64().or_else(|| time_ms(text?))?.try_into().ok()?),
@@ -198,6 +211,7 @@ fn epoch_ms(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option<i64> {
     timestamp(cell, has_zone, zone).map(milliseconds).or_else(|| {
         let pieces = jiff::fmt::temporal::Pieces::parse(cell.as_str()?).ok()?;
         let civil = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+        // Beyond the supported range, the zone keeps its last known offset.
         let implied = if has_zone { Offset::UTC } else { zone.to_offset(Timestamp::MAX) };
         let offset_ms = i64::from(pieces.to_numeric_offset().unwrap_or(implied).seconds()) * 1000;
         Some(civil.duration_since(Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH)).as_millis() as i64 - offset_ms)
@@ -215,6 +229,7 @@ fn time_ms(text: &str) -> Option<i64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = whole.split(':').map(|part| part.parse::<u16>().ok().map(i64::from));
     let seconds = parts.next()?? * 3600 + parts.next()?? * 60 + parts.next().unwrap_or(Some(0))?;
+    // The fraction is padded or truncated to three digits, which are the milliseconds.
     Some(sign * (seconds * 1000 + format!("{fraction:0<3.3}").parse::<i64>().ok()?))
 }
 

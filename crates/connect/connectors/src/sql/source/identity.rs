@@ -27,6 +27,7 @@ fn partition(table: &TableName) -> SourcePartition {
 }
 
 impl Identity {
+    /// Reads the table's stored identity, which is empty before its first batch.
     pub(super) async fn load(table: &TableName, host: &dyn TaskHost) -> Result<Identity> {
         let stored = host.offset(&partition(table)).await?.unwrap_or_default();
         let text = |key: &str| stored.get(key).and_then(serde_json::Value::as_str);
@@ -42,11 +43,13 @@ impl Identity {
         database: &mut dyn Database,
         dialect: Dialect,
     ) -> Result<bool> {
+        // A table that was missing and exists again is a new one, so the old sample is dropped.
         let has_returned = std::mem::replace(&mut self.was_missing, !exists) && exists;
         self.contents.take_if(|_| has_returned);
         if dialect != Dialect::Postgres || !exists {
             return Ok(has_returned);
         }
+        // A view has no OID here, and never counts as replaced.
         let Some(oid) = table_oid(database, &dialect.table(&self.table)).await? else { return Ok(false) };
         Ok(self.oid.replace(oid).is_some_and(|old| old != oid))
     }
@@ -61,13 +64,17 @@ impl Identity {
         dialect: Dialect,
     ) -> Result<bool> {
         // A view can be slow to query.
+        // It has no version, and so is not sampled. A sample has the hashes of the newest rows up to a number.
         if database.version(&self.table).await?.is_none() {
             return Ok(false);
         }
         let sample = Sample::read(database, query, i64::MAX, dialect).await?;
         // That query has locked the table's definition.
+        // So the version is read again, and is sure to belong to the sample.
         let Some(version) = database.version(&self.table).await? else { return Ok(false) };
         let mut differs = false;
+        // The rows are compared only after DDL, or if the old version was so recent that a new table could have the
+        // same one.
         if let Some((old_version, old)) = &self.contents
             && (old_version.is_recent || *old_version != version)
             && let Some(end) = old.newest().max(offset)
@@ -76,15 +83,18 @@ impl Identity {
             if sample.newest().is_none() {
                 return Ok(false);
             }
+            // The comparison ends where the old rows did, so that newer rows do not count.
             differs = old.is_contradicted_by(&Sample::read(database, query, end, dialect).await?);
         }
+
         let current = Some((version, sample));
         self.is_unsent |= self.contents != current;
         self.contents = current;
         Ok(differs)
     }
 
-    /// An outdated sample would make a restart take updated rows for those of another table.
+    /// Whether the sample has changed since the last batch, and so needs storing even without new rows. An outdated
+    /// sample would make a restart take updated rows for those of another table.
     pub(super) fn is_unsent(&self) -> bool {
         self.is_unsent
     }
@@ -93,6 +103,7 @@ impl Identity {
         self.is_unsent = false;
     }
 
+    /// The identity as a source offset for the next batch, or `None` if it is not known yet.
     pub(super) fn offset(&self) -> Option<(SourcePartition, Option<SourceOffset>)> {
         let offset = match &self.contents {
             Some((version, sample)) => SourceOffset::from_iter([
@@ -139,6 +150,7 @@ fn last_auto_increment(ddl: &str, column: &str) -> Option<i64> {
         words.next().is_some_and(|name| name.trim_matches(['`', '"']) == column)
             && words.any(|word| word == "AUTO_INCREMENT")
     };
+    // The options count only if this column is the one with `AUTO_INCREMENT`.
     let options = ddl.lines().skip_while(|line| !is_counted(line)).find(|line| line.starts_with(')'))?;
     let next: i64 = options.split(' ').find_map(|word| word.strip_prefix("AUTO_INCREMENT="))?.parse().ok()?;
     Some(next - 1)

@@ -50,11 +50,14 @@ impl Connector for SqlSource {
     async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
         let settings = Settings::new(&context.config)?;
         if settings.query.is_some() {
+            // A query is one task, which needs no keys of its own.
             return Ok(vec![Properties::new()]);
         }
         let tables = tables::list(&mut *connect(context, Access::Read).await?, &settings).await?;
         tables::check_topics(&tables, &settings)?;
+        // Without tables there is still one task, which warns that none matches.
         let count = max_tasks.min(tables.len()).max(1);
+        // The tables are dealt to the tasks in turn.
         let task = |first| {
             let own: Vec<_> =
                 tables.iter().skip(first).step_by(count).map(|table| (&table.schema, &table.name)).collect();
@@ -68,10 +71,12 @@ impl Connector for SqlSource {
     }
 
     fn supports_exactly_once(&self, config: &Config) -> bool {
+        // Only an incrementing column gives each row a position of its own, from which a restart continues exactly.
         config.text("mode").contains("incrementing")
     }
 
     fn check_offset(&self, _: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        // A removal needs no check, and neither does the offset that stores a table's identity.
         let Some(offset) = offset.filter(|_| !partition.contains_key(identity::PARTITION_KEY)) else { return Ok(()) };
         if !["table", "query"].iter().any(|key| partition.get(*key).is_some_and(serde_json::Value::is_string)) {
             return Err(Error::fatal(r#"the partition must be {"protocol":"1","table":NAME} or {"query":"query"}"#));
@@ -86,6 +91,7 @@ impl Connector for SqlSource {
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let settings = Settings::new(&context.connector.config)?;
         let tables = match settings.query {
+            // `None` stands for the configured query.
             Some(_) => vec![None],
             None => {
                 let pairs: Vec<(Option<String>, String)> =
@@ -109,6 +115,7 @@ async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
     tables::check_topics(&tables, &settings)?;
     for table in tables {
         if let Some(columns) = database.table(&table).await.map_err(connection_error)? {
+            // The query is built only for its errors.
             Query::new(Some(&table), columns, &settings)?;
         }
     }

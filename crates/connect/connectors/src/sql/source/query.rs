@@ -16,6 +16,7 @@ pub(super) struct Position {
 }
 
 impl Position {
+    /// Reads an offset in the format of Confluent's JDBC source.
     pub(super) fn parse(offset: &SourceOffset) -> Result<Position> {
         let invalid =
             || Error::fatal("the offset may have only the integers incrementing, timestamp and timestamp_nanos");
@@ -25,6 +26,7 @@ impl Position {
         }
         let nanos = integer("timestamp_nanos")?;
         let time = integer("timestamp")?.map(|ms| {
+            // `timestamp_nanos` is the whole fraction of the second, so it replaces the milliseconds.
             let nanos = nanos.unwrap_or(ms.rem_euclid(1000) * 1_000_000).try_into().map_err(|_| invalid())?;
             Timestamp::new(ms.div_euclid(1000), nanos).map_err(|_| invalid())
         });
@@ -42,6 +44,7 @@ impl Position {
 /// The columns of the configured query.
 pub(super) async fn columns_of_query(database: &mut dyn Database, settings: &Settings) -> Result<Vec<Column>> {
     let columns = describe_select(database, settings.query.as_deref().unwrap_or_default()).await?;
+    // A column that is not the first one with its name is a duplicate.
     match columns.iter().enumerate().find(|(index, column)| find_column(&columns, &column.name) != Some(*index)) {
         Some((_, column)) => Err(Error::failed(format!("two columns are named `{}`; rename one with AS", column.name))),
         None => Ok(columns),
@@ -51,6 +54,7 @@ pub(super) async fn columns_of_query(database: &mut dyn Database, settings: &Set
 /// Fails unless `sql` is valid both alone and as a subquery. That leaves one SELECT, without `INTO OUTFILE`.
 pub(super) async fn describe_select(database: &mut dyn Database, sql: &str) -> Result<Vec<Column>> {
     let columns = database.describe(sql).await?;
+    // The line break ends a trailing `--` comment, which would hide the parenthesis.
     let nested = database.describe(&format!("SELECT 1 FROM ({sql}\n) q")).await;
     nested.map(|_| columns).map_err(|error| error.context("the query must be one SELECT"))
 }
@@ -72,6 +76,7 @@ struct TimeExpression {
 }
 
 impl Query {
+    /// Finds the columns that the mode follows. Without a `table`, it reads the configured query.
     pub(super) fn new(
         table: Option<&TableName>,
         columns: Vec<Column>,
@@ -82,28 +87,36 @@ impl Query {
         let time = settings.timestamp.as_ref().map(|choice| chooser.time(choice)).transpose()?;
         let from = match table {
             Some(table) => settings.dialect.table(table),
+            // The line break ends a trailing `--` comment, which would hide the parenthesis.
             None => format!("({}\n) q", settings.query.as_deref().unwrap_or_default()),
         };
         Ok(Query { columns, from, number, time })
     }
 
     /// The SQL for the rows after `position` and before `horizon`, in order.
+    /// The horizon is the time before which no more rows should appear. Only the timestamp modes use it.
     pub(super) fn sql(&self, position: Position, horizon: Timestamp, settings: &Settings) -> String {
         let quote = |column: &Column| settings.dialect.quote(&column.name);
         let number = self.number.map(|index| quote(&self.columns[index]));
         let time = self.time.as_ref().map(|time| time.sql.clone());
         let order: Vec<String> = time.iter().chain(&number).cloned().collect();
+        // The mode `bulk` follows no column, so it runs the configured query as it is.
         if let Some(query) = settings.query.as_ref().filter(|_| order.is_empty()) {
             return format!("{query}\n{}", settings.suffix);
         }
+
         let after_number = number.zip(position.number).map(|(column, last)| format!("{column} > {last}"));
         let condition = match (&self.time, after_number) {
             (Some(time), after_number) => time.condition(position.time, after_number, horizon, settings),
             (None, Some(after_number)) => after_number,
+            // There is no position yet, or the mode is `bulk`. A row whose number is NULL has no position, and is left
+            // out.
             (None, None) => order.first().map_or("1 = 1".to_owned(), |column| format!("{column} IS NOT NULL")),
         };
+
         let aliased_time = time.map(|time| format!("{time} AS vltava_position"));
         // MySQL prints a FLOAT with only six digits.
+        // The multiplication makes it a DOUBLE, which has all digits.
         let exact = |column: &Column| match (settings.dialect, &column.kind) {
             (Dialect::MySql, Kind::Float) => format!("{0} * 1e0 AS {0}", quote(column)),
             _ => quote(column),
@@ -133,6 +146,7 @@ impl Query {
     /// The position of a row. It removes the cell that only serves for that.
     pub(super) fn take_position(&self, row: &mut Row, settings: &Settings) -> Result<Position> {
         let time = self.time.as_ref().map(|time| {
+            // `sql` selects the time expression as the last cell.
             let cell = row.pop().unwrap_or_default();
             let time = decode::timestamp(&cell, time.has_zone, &settings.zone);
             time.ok_or_else(|| Error::failed(format!("the timestamp column contains `{cell}`; set timestamp.initial")))
@@ -145,6 +159,8 @@ impl Query {
 }
 
 impl TimeExpression {
+    /// The SQL condition for the rows after the time `last` and before `horizon`. `after_number` is the condition on
+    /// the incrementing column, which decides among the rows at the time `last`.
     fn condition(
         &self,
         last: Option<Timestamp>,
@@ -153,6 +169,7 @@ impl TimeExpression {
         settings: &Settings,
     ) -> String {
         // Rows that are written later can still get the horizon's time, rounded down to the column's precision.
+        // So the horizon is rounded down too, and those rows wait for a later poll.
         let excess = horizon.as_nanosecond().rem_euclid(10i128.pow(9 - u32::from(self.digits.min(9))));
         let horizon = Timestamp::from_nanosecond(horizon.as_nanosecond() - excess).unwrap_or(horizon);
         let time = &self.sql;
@@ -172,6 +189,7 @@ impl TimeExpression {
     fn literal(&self, time: Timestamp, settings: &Settings) -> String {
         const FORMAT: &str = "'%Y-%m-%d %H:%M:%S%.6f'";
         match settings.dialect {
+            // In SQLite, the time expression gives milliseconds.
             Dialect::Sqlite => decode::milliseconds(time).to_string(),
             _ if self.has_zone => time.strftime(FORMAT).to_string(),
             _ => settings.zone.to_datetime(time).strftime(FORMAT).to_string(),
@@ -192,12 +210,15 @@ impl Chooser<'_> {
         ConfigError::new(choice.key, format!("{subject} {problem}"))
     }
 
+    /// The positions of the columns that the configuration names for this table, if any.
     fn named(&self, choice: &ColumnChoice) -> Result<Vec<usize>, ConfigError> {
         let find = |name: &String| {
             find_column(self.columns, name).ok_or_else(|| self.error(choice, format!("has no column `{name}`")))
         };
         let found: Vec<usize> =
             choice.names(self.table, &self.settings.database).iter().map(find).collect::<Result<_, _>>()?;
+        // The first column that is not null counts, so one NOT NULL column suffices. A query's columns do not show that
+        // constraint.
         let may_be_null = !found.is_empty() && found.iter().all(|index| self.columns[*index].nullable);
         if may_be_null && self.settings.requires_not_null && self.table.is_some() {
             let problem =
@@ -207,6 +228,7 @@ impl Chooser<'_> {
         Ok(found)
     }
 
+    /// The position of the incrementing column. The default is the primary key.
     fn incrementing(&self, choice: &ColumnChoice) -> Result<usize, ConfigError> {
         let mut found = self.named(choice)?;
         if found.is_empty() {
@@ -218,6 +240,7 @@ impl Chooser<'_> {
         }
     }
 
+    /// The SQL expression for a row's time, which is the first of the configured columns that is not null.
     fn time(&self, choice: &ColumnChoice) -> Result<TimeExpression, ConfigError> {
         let dialect = self.settings.dialect;
         let columns: Vec<&Column> = self.named(choice)?.into_iter().map(|index| &self.columns[index]).collect();
@@ -229,6 +252,7 @@ impl Chooser<'_> {
                 let ms = format!(
                     "CASE typeof({sql}) WHEN 'text' THEN round(unixepoch({sql}, 'subsec') * 1000) ELSE {sql} END"
                 );
+                // With `digits: 0`, the horizon is rounded down to a whole second.
                 Ok(TimeExpression { sql: format!("CAST({ms} AS INTEGER)"), has_zone: true, digits: 0 })
             }
             Some(&Kind::Timestamp { has_zone, digits }) => Ok(TimeExpression { sql, has_zone, digits }),

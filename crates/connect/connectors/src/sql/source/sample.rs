@@ -28,8 +28,10 @@ fn hash(text: &str) -> u16 {
 
 impl Sample {
     /// Reads the newest rows whose number is at most `end`.
+    /// The sample is empty if the mode has no incrementing column.
     pub(super) async fn read(database: &mut dyn Database, query: &Query, end: i64, dialect: Dialect) -> Result<Sample> {
         let columns = &query.columns[..query.columns.len().min(MAX_COLUMNS)];
+        // As hex, the cells of every type arrive as text.
         let cells =
             columns.iter().map(|column| format!("HEX(SUBSTR({}, 1, {MAX_VALUE_LENGTH}))", dialect.quote(&column.name)));
         let Some(sql) = query.newest_rows(&Vec::from_iter(cells), end, MAX_ROWS, dialect) else {
@@ -52,6 +54,7 @@ impl Sample {
         serde_json::json!([self.columns, self.rows]).to_string()
     }
 
+    /// The incrementing number of the newest row, or `None` for an empty sample.
     pub(super) fn newest(&self) -> Option<i64> {
         self.rows.first().map(|row| row.0)
     }
@@ -60,12 +63,14 @@ impl Sample {
     pub(super) fn is_contradicted_by(&self, later: &Sample) -> bool {
         // The rows before a full sample are unknown.
         let start = self.rows.get(MAX_ROWS - 1).map_or(i64::MIN, |row| row.0);
+        // A row is known if this sample has its number, and the same hashes in all columns that both samples have.
         let is_known = |(number, cells): &&(i64, Vec<u16>)| {
             let Some((_, own)) = self.rows.iter().find(|row| row.0 == *number) else { return false };
             let own_cell = |column: &u16| own.get(self.columns.iter().position(|known| known == column)?);
             later.columns.iter().zip(cells).all(|(column, cell)| own_cell(column).is_none_or(|own| own == cell))
         };
         let compared = later.rows.iter().filter(|row| row.0 >= start);
+        // It is another table if at most half of the compared rows are known.
         !later.rows.is_empty() && compared.clone().filter(is_known).count() * 2 <= compared.count()
     }
 }

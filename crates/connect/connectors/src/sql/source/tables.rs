@@ -20,14 +20,18 @@ pub(super) struct TableFilter {
 }
 
 impl TableFilter {
+    /// Compiles the keys that select tables.
     pub(super) fn new(config: &Config, address: &Address) -> Result<TableFilter, ConfigError> {
         let compile = |key: &str, regex: String| Pattern::new(&regex).map_err(|why| ConfigError::new(key, why));
+        // The older lists have plain names, which may be quoted, and the newer ones regular expressions.
         let patterns = |names_key, patterns_key| -> Result<Vec<Pattern>, ConfigError> {
             let unquoted = config.list(names_key).into_iter().map(|name| name.replace(['"', '`'], ""));
             let names = unquoted.map(|name| compile(names_key, name.chars().map(literal).collect()));
             names.chain(config.patterns(patterns_key)?.into_iter().map(Ok)).collect()
         };
+
         let key = if address.dialect == Dialect::MySql { "catalog.pattern" } else { "schema.pattern" };
+        // These are the wildcards of SQL's LIKE.
         let wildcard = |letter| match letter {
             '%' => ".*".to_owned(),
             '_' => ".".to_owned(),
@@ -35,11 +39,13 @@ impl TableFilter {
         };
         let schemas = match config.get(key) {
             Some(like) => Some(like.chars().map(wildcard).collect()),
+            // MySQL lists the tables of all databases, so the URL's database is the default.
             None if address.dialect == Dialect::MySql && !address.database.is_empty() => {
                 Some(address.database.chars().map(literal).collect())
             }
             None => None,
         };
+
         let entries = |key: &'static str| config.list(key).into_iter().map(move |entry| (key, entry.to_owned()));
         Ok(TableFilter {
             entries: entries("table.whitelist").chain(entries("table.include.list")).collect(),
@@ -54,6 +60,7 @@ impl TableFilter {
         let is_in = |patterns: &[Pattern]| patterns.iter().any(|pattern| matches(pattern, table, database));
         let schema = self.schemas.as_ref().zip(table.schema.as_ref());
         self.types.iter().any(|wanted| wanted == table_type)
+            // A match that fails at the limit on backtracking counts as none.
             && schema.is_none_or(|(pattern, schema)| pattern.matches(schema) == Ok(true))
             && (self.included.is_empty() || is_in(&self.included))
             && !is_in(&self.excluded)
@@ -100,6 +107,7 @@ pub(super) async fn report_unmatched(database: &mut dyn Database, settings: &Set
 pub(super) fn topic(table: Option<&TableName>, settings: &Settings) -> String {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     let suffix = table.map(|table| match settings.escapes_topics {
+        // `_` starts an escape, so it is escaped too. Different names then stay different.
         true => connector_support::hex::escape_unicode(&table.name, |letter| letter != '_' && is_legal(letter)),
         false => table.name.replace(|letter| !is_legal(letter), "_"),
     });

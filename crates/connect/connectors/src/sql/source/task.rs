@@ -2,6 +2,9 @@
 //!
 //! A reader streams each query's rows into batches, and waits while the worker has not taken the last one. So memory
 //! does not depend on the size of a table. After a long wait, it closes its connection, which releases the table.
+//!
+//! A position is the timestamp and the incrementing number of a row, as far as the mode follows them. A table's
+//! identity shows whether it has been created again, in which case its new rows may be below the stored position.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,10 +77,12 @@ pub(super) async fn start(
         streams.push(Stream::open(table, &context, &settings).await?);
     }
     let (sender, batches) = mpsc::channel(1);
+    // Only the first task checks the lists of tables, so that each unmatched entry is reported once.
     let reader = tokio::spawn(run(context.connector, context.task == 0, settings, streams, sender));
     Ok(SqlSourceTask { batches, reader, host: context.host })
 }
 
+/// The reader. It passes each error to the task, reconnects after a retriable one, and ends after any other.
 async fn run(
     context: ConnectorContext,
     checks_lists: bool,
@@ -100,6 +105,8 @@ async fn run(
     }
 }
 
+/// Connects, and polls each stream in turn until an error occurs. With `checks_lists`, it first warns of the configured
+/// names that select no table.
 async fn read_until_error(
     context: &ConnectorContext,
     checks_lists: bool,
@@ -116,6 +123,8 @@ async fn read_until_error(
             let subject = stream.table.as_ref().map_or_else(|| "the query".to_owned(), ToString::to_string);
             let outcome = loop {
                 let watch = Watch::default();
+                // The read continues until it ends, or until the worker has taken no batch for some seconds, as when
+                // the task is paused.
                 tokio::select! {
                     biased;
                     outcome = stream.read(&mut *database, settings, batches, &watch) => break outcome,
@@ -123,9 +132,12 @@ async fn read_until_error(
                 }
                 // DDL would wait for the query's lock, and the application behind the DDL.
                 drop(database);
+                // This waits until the worker has taken the last batch. The read then starts again from the stream's
+                // position.
                 drop(batches.reserve().await.map_err(Error::failed)?);
                 database = connect(context, Access::Read).await?;
             };
+            // Automatic restarts would send the same rows again and again, so the error needs a user.
             let outcome = outcome.map_err(|error| match error.kind {
                 ErrorKind::Data | ErrorKind::Failed if stream.would_repeat => Error::fatal(error),
                 _ => error,
@@ -158,11 +170,13 @@ struct Stream {
 }
 
 impl Stream {
+    /// Loads the stored position of a table, or with `None` that of the query.
     async fn open(table: Option<TableName>, context: &TaskContext, settings: &Settings) -> Result<Stream> {
         let partition = |pairs: &[(&str, &str)]| -> SourcePartition {
             pairs.iter().map(|(key, value)| (key.to_string(), (*value).into())).collect()
         };
         // Versions of the JDBC source and its drivers differ in how they name a table.
+        // So the first of these partitions that has an offset counts. New offsets are stored under the first one.
         let mut partitions = match &table {
             None => vec![partition(&[("query", "query")])],
             Some(table) => vec![
@@ -173,10 +187,12 @@ impl Stream {
         };
         let mut stored = None;
         for partition in &partitions {
+            // The mode `bulk` has no offsets.
             if stored.is_none() && (settings.incrementing.is_some() || settings.timestamp.is_some()) {
                 stored = context.host.offset(partition).await?;
             }
         }
+
         let initial = initial_position(context)?;
         let identity = match table.as_ref().filter(|_| settings.incrementing.is_some() && settings.timestamp.is_none())
         {
@@ -216,8 +232,10 @@ impl Stream {
 
         let Some(columns) = columns else { return Ok(()) };
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
+        // A decoder is valid only for the columns that it was made for.
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
         let sql = query.sql(self.position, horizon(database, settings).await?, settings);
+        // The suffix is the user's SQL, so the whole statement is checked to be a single SELECT.
         if !settings.suffix.is_empty() {
             query::describe_select(database, &sql).await?;
         }
@@ -234,16 +252,18 @@ impl Stream {
 
         let (sender, rows) = row_channel();
         let before = self.position;
-        let ((), (last, position)) =
+        let ((), (last_records, position)) =
             tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches, watch))?;
+        // The transaction has only read, so this merely ends it.
         database.execute("ROLLBACK", Vec::new()).await?;
 
         // Only now is it known that the last timestamp has no more rows. The table is released, so this may take long.
         watch.set_finished();
-        self.send(last, position, batches).await?;
+        self.send(last_records, position, batches).await?;
         self.would_repeat = false;
         watch.set_sending(false);
 
+        // A table without new rows may have been replaced by a shorter one, so its end is checked at intervals.
         if self.position != before {
             self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
         } else if self.next_end_check.is_some_and(|time| time <= Instant::now()) {
@@ -252,19 +272,23 @@ impl Stream {
         Ok(())
     }
 
+    /// Reports that the rows of a recreated table are not read up to the offset. `cause` starts the message.
     fn report_recreation(&self, cause: &str, settings: &Settings) {
+        // Before the first row, a recreated table skips nothing.
         let last = self.position.number.filter(|_| self.position != self.initial);
         let (Some(table), Some(last)) = (&self.table, last) else { return };
         let message = format_args!(
             "{cause} its rows up to the offset {last} are not read. To read them, stop the connector and reset its \
              offsets"
         );
+        // The worker shows this warning until a user dismisses it.
         settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
     }
 
     /// Reports a table whose numbers end below the offset, because the rows up to there would never be read.
     async fn check_end(&mut self, database: &mut dyn Database, query: &Query, settings: &Settings) -> Result<()> {
         self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
+        // A position that is still the configured one proves nothing about the table.
         let last = self.position.number.filter(|_| self.position != self.initial);
         let (Some(table), Some(last), Some((column, sql))) = (&self.table, last, query.largest_number(settings)) else {
             return Ok(());
@@ -304,6 +328,7 @@ impl Stream {
         while let Some(mut row) = rows.recv().await {
             watch.note_progress();
             let position = query.take_position(&mut row, settings)?;
+            // Several rows can share a timestamp. A position is complete only when a row with another one has arrived.
             if position != last {
                 complete = last;
                 last = position;
@@ -325,12 +350,15 @@ impl Stream {
         Ok((records, last))
     }
 
+    /// Sends a batch with `position` as its offset, and with the table's identity. A batch without records is sent only
+    /// to store a changed identity.
     async fn send(&mut self, records: Vec<Record>, position: Position, batches: &Batches) -> Result<()> {
         // Before the first row, a recreated table skips nothing.
         let has_identity = self.position != self.initial && self.identity.as_ref().is_some_and(Identity::is_unsent);
         if records.is_empty() && !has_identity {
             return Ok(());
         }
+        // The position is empty in the mode `bulk`.
         let offset = Some(position.to_offset()).filter(|offset| !offset.is_empty() && !records.is_empty());
         let offset = offset.map(|offset| (self.partition.clone(), Some(offset)));
         let offsets = offset.into_iter().chain(self.identity.as_ref().and_then(Identity::offset)).collect();
@@ -342,6 +370,7 @@ impl Stream {
     }
 }
 
+/// The position at which a stream without a stored offset starts. A `timestamp.initial` of -1 means now.
 fn initial_position(context: &TaskContext) -> Result<Position> {
     let config = &context.connector.config;
     let time = match config.integer("timestamp.initial") {
@@ -352,12 +381,14 @@ fn initial_position(context: &TaskContext) -> Result<Position> {
 }
 
 /// The time before which a timestamp mode reads.
+/// It is the database's time minus `timestamp.delay.interval.ms`, so that earlier rows have been committed.
 async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Timestamp> {
     if settings.timestamp.is_none() {
         return Ok(Timestamp::MAX);
     }
     let rows = all_rows(database, settings.dialect.horizon()).await?;
-    let now = rows.iter().flatten().next().and_then(|cell| decode::timestamp(cell, true, &settings.zone));
+    let has_zone = true;
+    let now = rows.iter().flatten().next().and_then(|cell| decode::timestamp(cell, has_zone, &settings.zone));
     now.and_then(|now| now.checked_sub(settings.delay).ok())
         .ok_or_else(|| Error::failed("the database has no valid time"))
 }

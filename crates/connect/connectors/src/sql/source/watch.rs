@@ -24,6 +24,7 @@ impl Watch {
         self.has_progressed.store(true, Ordering::Relaxed);
     }
 
+    /// Notes that the reader starts or stops waiting for the worker to take a batch. Either counts as progress.
     pub(super) fn set_sending(&self, is_sending: bool) {
         self.is_sending.store(is_sending, Ordering::Relaxed);
         self.is_finished.store(false, Ordering::Relaxed);
@@ -37,7 +38,9 @@ impl Watch {
 
     /// Runs beside the reading of `subject`, and reports a silent database. It returns if the worker holds the query up.
     pub(super) async fn until_blocked(&self, subject: &str, warnings: &Warnings) {
+        // While this keeps failing, the worker reports it in the task's status.
         let mut stall = warnings.retrying("read from the database");
+        // The consecutive ticks without progress.
         let mut ticks = 0;
         loop {
             tokio::time::sleep(TICK).await;
