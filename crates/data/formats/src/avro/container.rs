@@ -48,12 +48,7 @@ pub fn block(count: usize, rows: Vec<u8>, compression: Compression, marker: &[u8
             let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
             encoder.write_all(&rows).and_then(|()| encoder.finish())?
         }
-        Compression::Snappy => {
-            // Avro follows Snappy's output with the CRC-32 of the uncompressed rows.
-            let mut checksum = flate2::Crc::new();
-            checksum.update(&rows);
-            [&snap::raw::Encoder::new().compress_vec(&rows)?[..], &checksum.sum().to_be_bytes()].concat()
-        }
+        Compression::Snappy => [&snap::raw::Encoder::new().compress_vec(&rows)?[..], &snappy_checksum(&rows)].concat(),
     };
 
     let mut sizes = Vec::new();
@@ -117,6 +112,13 @@ impl<'a> Blocks<'a> {
     }
 }
 
+/// Avro follows Snappy's output with the CRC-32 of the uncompressed rows.
+fn snappy_checksum(rows: &[u8]) -> [u8; 4] {
+    let mut checksum = flate2::Crc::new();
+    checksum.update(rows);
+    checksum.sum().to_be_bytes()
+}
+
 /// Decompresses a block with the codec that the header names. Fails if that produces more than `max_bytes`.
 fn decompress<'a>(codec: &str, block: &'a [u8], max_bytes: usize) -> io::Result<Cow<'a, [u8]>> {
     let too_large = || io::Error::other(format!("a block has more than {max_bytes} bytes"));
@@ -128,8 +130,12 @@ fn decompress<'a>(codec: &str, block: &'a [u8], max_bytes: usize) -> io::Result<
             if snap::raw::decompress_len(block)? > max_bytes {
                 return Err(too_large());
             }
-            // The last four bytes are a checksum.
-            return Ok(snap::raw::Decoder::new().decompress_vec(&block[..block.len() - 4])?.into());
+            let (compressed, checksum) = block.split_at(block.len() - 4);
+            let rows = snap::raw::Decoder::new().decompress_vec(compressed)?;
+            if checksum != snappy_checksum(&rows) {
+                return Err(io::Error::other("a block is corrupt: its checksum is wrong"));
+            }
+            return Ok(rows.into());
         }
         _ => return Err(io::Error::other(format!("cannot decompress a block with the codec {codec}"))),
     };
@@ -173,6 +179,15 @@ mod tests {
             assert_eq!(reference.user_metadata()["format-version"], b"2");
             assert_eq!(reference.map(Result::unwrap).count(), 103);
         }
+    }
+
+    #[test]
+    fn changed_byte_of_a_snappy_block_is_rejected() {
+        let mut file = file(Compression::Snappy);
+        // The last row is a literal before the checksum.
+        let last_row = file.len() - MARKER_BYTES - 5;
+        file[last_row] ^= 4;
+        assert!(rows(&file, 100).unwrap_err().to_string().contains("checksum"));
     }
 
     #[test]
