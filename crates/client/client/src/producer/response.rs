@@ -183,7 +183,8 @@ impl Sender {
         let mut ends: Vec<(i32, Arc<Completion>)> = Vec::new();
         let mut sequence = whole.base_sequence;
         // The parts take the whole batch's place and its sequence numbers, so the later batches stay valid.
-        for (position, (count, builder)) in (at..).zip(parts) {
+        let mut position = at;
+        for (count, builder) in parts {
             let (serial, completion) = self.shared.accumulator.register(&partition);
             ends.push((ends.last().map_or(0, |(end, _)| *end) + count, completion));
             let identity = self.windows[window_id].identity;
@@ -214,6 +215,7 @@ impl Sender {
 
             sequence = Sender::sequence_after(&part);
             self.windows[window_id].batches.insert(position, part);
+            position += 1;
         }
         self.shared.accumulator.complete(serial, BatchOutcome::Split(ends));
     }
