@@ -123,6 +123,11 @@ fn protobuf(kind: &MessageDescriptor, path: &[MessageDescriptor], budget: &mut B
     Some(message)
 }
 
+/// The model keeps only an excerpt of a long value. That ends with dots, as no JSON text does.
+fn whole(excerpt: &str) -> Option<String> {
+    (!excerpt.ends_with("...")).then(|| excerpt.to_owned())
+}
+
 /// The JSON text of an example for the subschema `id`. `None` if there is none, or the budget has run out.
 fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option<String> {
     let path = budget.enter(path, id)?;
@@ -132,8 +137,8 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         Shape::Any | Shape::Null | Shape::Not(_) | Shape::Conditional(_) => "null".to_owned(),
         Shape::Ref(target) => inner(target)?,
         Shape::Boolean => "false".to_owned(),
-        Shape::Enum(values) => values.first()?.1.clone(),
-        Shape::Const(_, text) => text.clone(),
+        Shape::Enum(values) => whole(values.first()?.1)?,
+        Shape::Const(_, text) => whole(text)?,
         Shape::Number { is_integer, bounds, multiple_of } => {
             number(bounds, *is_integer, multiple_of.as_deref()).to_string()
         }
@@ -191,4 +196,19 @@ fn number(bounds: &[Bound], is_integer: bool, multiple_of: Option<&str>) -> f64 
     let fitting =
         [nearest, nearest + step, nearest - step].into_iter().find(|candidate| (low..=high).contains(candidate));
     fitting.unwrap_or(if is_integer { nearest } else { low.midpoint(high) })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Codec, Schema, SchemaType};
+
+    #[test]
+    fn long_constant_gives_no_sample_instead_of_a_part() {
+        let sample = |value: &str| {
+            let schema = Schema::parse(SchemaType::Json, &format!(r#"{{"const": "{value}"}}"#), &[]).unwrap();
+            Codec::new(&schema, None).unwrap().sample_json()
+        };
+        assert_eq!(sample("a...").as_deref(), Some(r#""a...""#));
+        assert_eq!(sample(&"a".repeat(500)), None);
+    }
 }
