@@ -90,7 +90,9 @@ pub fn read_message_indexes(bytes: &[u8]) -> Result<(Vec<u32>, &[u8]), Error> {
     let mut reader = Reader::new(bytes);
     let mut next = || u32::try_from(reader.long().ok()?).ok();
     let indexes = match next() {
+        // A count of 0 is the short form of `[0]`, the first message of the file.
         Some(0) => Some(vec![0]),
+        // There is one index for each level of nested messages, so a valid count is within the limit on nesting.
         Some(count) if count as usize <= MAX_PROTOBUF_NESTING => (0..count).map(|_| next()).collect(),
         _ => None,
     };

@@ -47,6 +47,7 @@ impl<'a> Value<'a> {
 }
 
 /// A file with one block of `count` encoded rows.
+/// `entries` are further keys and values of its header, and `marker` is Avro's sync marker, which follows each block.
 pub(crate) fn write(
     schema: &str,
     entries: &[(&str, String)],
@@ -71,6 +72,7 @@ type Decoded<T> = std::result::Result<T, DataError>;
 
 fn read_rows<T>(file: &[u8], mut convert: impl FnMut(&Value<'_>) -> Option<T>) -> Decoded<Vec<T>> {
     let mut blocks = Blocks::open(file)?;
+    // The schema in a file's header is self-contained, so the list of references is empty.
     let Schema::Avro(schema) = Schema::parse(SchemaType::Avro, blocks.schema(), &[]).map_err(DataError::new)? else {
         return Err(DataError::new("its schema is not Avro's"));
     };
@@ -81,11 +83,13 @@ fn read_rows<T>(file: &[u8], mut convert: impl FnMut(&Value<'_>) -> Option<T>) -
             let row = decode(&schema, schema.root(), &mut reader)?;
             rows.push(convert(&row).ok_or_else(|| DataError::new("an entry lacks a field"))?);
         }
+        // Bytes that are left over mean that the block does not match its schema.
         reader.finish()?;
     }
     Ok(rows)
 }
 
+/// Reads one value of the type `node`. A boolean or an enum becomes its number, and a float stays its bytes.
 fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> Decoded<Value<'a>> {
     Ok(match &schema.node(node).kind {
         Kind::Null => Value::Null,
@@ -96,10 +100,14 @@ fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> 
         Kind::Bytes | Kind::String => Value::Bytes(reader.bytes()?),
         Kind::Fixed(fixed) => Value::Bytes(reader.fixed(fixed.size)?),
         Kind::Union(branches) => decode(schema, reader.branch(branches)?, reader)?,
+        // Iceberg writes its maps, whose keys are field ids, as arrays of records.
         Kind::Map(_) => return Err(DataError::new("it has a map with string keys")),
         Kind::Array(item) => {
+            // `enter` enforces the reader's limits on nesting and size. It takes the number of fields, which is 0 for
+            // an array.
             reader.enter(0)?;
             let mut items = Vec::new();
+            // An array is a series of counted blocks, and the count 0 ends it.
             while let count @ 1.. = reader.block()? {
                 for _ in 0..count {
                     items.push(decode(schema, *item, reader)?);
@@ -121,6 +129,7 @@ fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> 
 
 /// Appends the union of null and a type.
 pub(crate) fn write_optional<T>(out: &mut Vec<u8>, value: Option<T>, write: impl FnOnce(&mut Vec<u8>, T)) {
+    // The index of the union's branch: 0 is null, and 1 is the value.
     write_long(out, value.is_some().into());
     if let Some(value) = value {
         write(out, value);
@@ -129,12 +138,14 @@ pub(crate) fn write_optional<T>(out: &mut Vec<u8>, value: Option<T>, write: impl
 
 /// Appends an optional array. An empty one is null.
 pub(crate) fn write_array<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+    // The index of the union's branch: 0 is null, and 1 is the array.
     write_long(out, (!items.is_empty()).into());
     if !items.is_empty() {
         write_long(out, items.len() as i64);
         for item in items.iter() {
             write(out, item);
         }
+        // An empty block ends the array.
         out.push(0);
     }
 }

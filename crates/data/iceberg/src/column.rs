@@ -1,4 +1,8 @@
 //! Rows in memory: for each leaf of a schema, its values with their repetition and definition levels, as in Parquet.
+//!
+//! A *leaf* is a field without children. Each value, null or empty list of a leaf is an *entry*. Its definition level
+//! counts the optional and repeated fields on its path that are present. Its repetition level is the depth of the list
+//! that it continues, or 0 at the start of a row.
 
 use std::collections::HashMap;
 use std::hash::Hasher;
@@ -19,6 +23,7 @@ pub struct Column {
     pub(crate) bytes: Vec<u8>,
     /// The definition level of a value.
     max_definition: i16,
+    /// Whether its values are in `bytes`, so that `words` has their ends.
     pub(crate) has_bytes: bool,
     pub(crate) rows: usize,
 }
@@ -105,6 +110,8 @@ impl Column {
         std::iter::from_fn(move || {
             let first_level = level;
             let first_value = value;
+            // Each pass consumes one entry. The iteration ends when none is left, and a row ends before the next
+            // repetition level of 0.
             loop {
                 value += usize::from(*self.definitions.get(level)? == self.max_definition);
                 level += 1;
@@ -123,6 +130,7 @@ impl Column {
     }
 
     /// Feeds the entries of a row to a hasher. A null adds nothing, so a row keeps its hash when its table gains a column.
+    /// `id` is the leaf's field id.
     pub fn hash_row(&self, id: i32, span: &Span, hasher: &mut dyn Hasher) {
         let definitions = &self.definitions[span.levels.clone()];
         if definitions == [0] {
@@ -134,6 +142,7 @@ impl Column {
         }
         for index in span.values.clone() {
             if self.has_bytes {
+                // The length keeps the end of one value from being taken for the start of the next.
                 hasher.write_usize(self.bytes_at(index).len());
                 hasher.write(self.bytes_at(index));
             } else {
@@ -183,6 +192,7 @@ impl Batch {
 
     /// The memory of its levels and values.
     pub fn bytes(&self) -> usize {
+        // An entry has two levels of 2 bytes each, and a word has 8 bytes.
         self.columns.iter().map(|column| 4 * column.entries() + 8 * column.words.len() + column.bytes.len()).sum()
     }
 
@@ -203,6 +213,7 @@ impl Batch {
     }
 
     /// Distributes the rows among `count` batches. Each column's memory is freed once it has been copied.
+    /// `part_of_row` has the index of each row's batch.
     pub(crate) fn split(self, part_of_row: &[usize], count: usize) -> Vec<Batch> {
         let mut parts = vec![Batch::default(); count];
         for source in self.columns {
@@ -223,15 +234,18 @@ impl Batch {
     /// The same rows in another schema of the table. Leaves are matched by id, and those that `from` lacks are null.
     pub fn convert(self, from: &Schema, to: &Schema) -> Batch {
         let mut known: HashMap<i32, Column> =
-            from.root().leaves().iter().map(|leave| leave.id).zip(self.columns).collect();
+            from.root().leaves().iter().map(|leaf| leaf.id).zip(self.columns).collect();
         let mut columns: Vec<Option<Column>> = to.root().leaves().iter().map(|leaf| known.remove(&leaf.id)).collect();
         fill_missing(to.root(), &mut columns, self.rows);
+        // Every column is `Some` by this point, so `flatten` drops none.
         Batch { columns: columns.into_iter().flatten().collect(), rows: self.rows }
     }
 }
 
+/// Replaces each `None` among the leaves below `parent` with a column of nulls. `columns` has all leaves of the schema.
 /// A missing child is null wherever its parent exists. Any other column of the parent shows where that is.
 fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
+    // `definition` and `depth` are the levels at which a child of `parent` exists. A list or a map adds one to each.
     let repeats = i16::from(matches!(parent.kind, Kind::List | Kind::Map));
     let definition = parent.definition + repeats;
     let depth = parent.depth + repeats;
@@ -242,6 +256,8 @@ fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
         }
         let levels: Vec<(i16, i16)> = match columns[parent.columns.clone()].iter().flatten().next() {
             Some(sibling) => {
+                // The sibling's entries for its own deeper lists are skipped, and its definition levels are capped at
+                // the parent's.
                 let entries = sibling
                     .definitions
                     .iter()
@@ -249,6 +265,7 @@ fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
                     .filter(|(_, repetition)| **repetition <= depth);
                 entries.map(|(known, repetition)| (definition.min(*known), *repetition)).collect()
             }
+            // Without any column to follow, each row gets one null at the top level.
             None => vec![(0, 0); rows],
         };
         for leaf in child.leaves() {

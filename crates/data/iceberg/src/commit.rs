@@ -34,6 +34,7 @@ pub struct Change<'a> {
 }
 
 impl Table {
+    /// Writes the manifests and the manifest list of the next snapshot, and returns the commit that makes it current.
     /// The commit succeeds only if the table still has this version's snapshot and schema.
     pub async fn prepare(&self, change: Change<'_>) -> Result<Commit> {
         let metadata = &self.metadata;
@@ -46,9 +47,11 @@ impl Table {
             let last_assigned_field_id = metadata.last_column_id;
             commit.requirements.push(Requirement::AssertLastAssignedFieldId { last_assigned_field_id });
             commit.updates.push(Update::AddSchema { schema: schema.clone(), last_column_id: Some(last_id) });
+            // The id -1 stands for the schema that this commit adds.
             commit.updates.push(Update::SetCurrentSchema { schema_id: -1 });
         }
 
+        // The new manifests record this about their snapshot. Its id is a random positive number.
         let origin = Origin {
             schema: &schema,
             snapshot_id: (self.files.random.next_u64() >> 1).cast_signed().max(1),
@@ -57,7 +60,7 @@ impl Table {
         };
         let manifests = self.next_manifests(&origin, &change).await?;
 
-        // A query by time finds only the last of several snapshots with one time.
+        // A query by time finds only the last of several snapshots with one time, so the times must strictly increase.
         let previous_ms =
             metadata.snapshot_log.last().map(|entry| entry.timestamp_ms).max(parent.map(|parent| parent.timestamp_ms));
         let timestamp_ms =
@@ -77,6 +80,7 @@ impl Table {
             schema_id: schema["schema-id"].as_i64().map(|id| id as i32),
         };
 
+        // The update replaces the whole reference, so the branch's other keys, such as its retention, are copied.
         let mut others = metadata.refs.get(MAIN).map(|main| main.others.clone()).unwrap_or_default();
         others.insert("type".to_owned(), "branch".into());
         let reference = Reference { snapshot_id: snapshot.snapshot_id, others };
@@ -114,6 +118,8 @@ impl Table {
         Ok(bytes)
     }
 
+    /// The manifests of the next snapshot, including those that stay unchanged. Only files of one `Group` can share a
+    /// manifest.
     async fn next_manifests(&self, origin: &Origin<'_>, change: &Change<'_>) -> Result<Vec<Manifest>> {
         let mut current = if change.removes_all { Vec::new() } else { self.manifests().await? };
         let mut groups: BTreeSet<Group> =
@@ -136,6 +142,8 @@ impl Table {
         current: Vec<Manifest>,
         group: Group,
     ) -> Result<Vec<Manifest>> {
+        // `removed` has the URLs of the files that leave the table, and `affected` those of the manifests that list
+        // them.
         let removed: HashSet<&str> = change.removed.iter().map(|live| live.file.path.as_str()).collect();
         let affected: HashSet<&str> = change.removed.iter().map(|live| live.manifest.as_str()).collect();
         let is_small = |manifest: &Manifest| manifest.live_files() < MAX_MANIFEST_ENTRIES as i64 / 2;
@@ -148,6 +156,7 @@ impl Table {
             return Ok(kept);
         }
 
+        // The partition spec of the group, with the types in which its values are encoded.
         let spec = TypedSpec::new(&self.metadata, group.1, origin.schema)?;
         let mut manifests = Vec::new();
         let mut entries = Vec::new();
@@ -172,6 +181,7 @@ impl Table {
                     entries.clear();
                 }
                 match entry.status {
+                    // An earlier snapshot has removed the file, and only that snapshot's manifest must record it.
                     Status::Deleted => {}
                     _ if removed.contains(entry.file.path.as_str()) => {
                         entries.push(Entry { status: Status::Deleted, snapshot_id: origin.snapshot_id, ..entry });
@@ -214,11 +224,15 @@ const COUNTS: [Count; 6] = [
     }),
 ];
 
+/// The file's rows if it has this content, or else 0.
 fn rows(file: &DataFile, content: Content) -> i64 {
     if file.content == content { file.rows } else { 0 }
 }
 
+/// The summary of the next snapshot: its operation, what it adds and removes, and the table's totals. A total that only
+/// the parent's summary could provide is left out if the parent lacks it.
 fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest]) -> BTreeMap<String, String> {
+    // If all files leave the table, the totals start from 0, as for the first snapshot.
     let parent = parent.filter(|_| !change.removes_all);
     let adds_rows = change.added.iter().any(|file| file.content == Content::Data);
     let deletes_rows = !change.removed.is_empty() || change.added.iter().any(|file| file.content != Content::Data);
@@ -229,6 +243,7 @@ fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest
         (true, true) => "overwrite",
         (false, true) => "delete",
     };
+
     let mut summary = change.summary.clone();
     summary.insert("operation".to_owned(), operation.to_owned());
     for ([added_name, removed_name, total_name], count) in COUNTS {
@@ -239,11 +254,14 @@ fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest
         let total = before.map(|before| (total_name, before.saturating_add(added - removed)));
         summary.extend(changes.chain(total).map(|(name, number)| (name.to_owned(), number.to_string())));
     }
-    // Not every engine keeps the totals right, but the manifest list has these.
+
+    // Not every engine keeps the totals right, so those that the manifest list can provide are computed from it.
     let sum = |has_deletes: bool, count: fn(&Manifest) -> i64| {
         manifests.iter().filter(|manifest| manifest.has_deletes == has_deletes).map(count).fold(0, i64::saturating_add)
     };
     let equality_deletes = summary.get("total-equality-deletes").and_then(|text| text.parse().ok()).unwrap_or(0);
+    // `false` selects the manifests of data files, and `true` those of delete files, whose rows include both kinds of
+    // deletes.
     let totals = [
         ("total-data-files", sum(false, Manifest::live_files)),
         ("total-delete-files", sum(true, Manifest::live_files)),

@@ -26,6 +26,7 @@ pub struct Expiry {
 
 impl Table {
     /// Adds the updates that remove expired references and snapshots. A new snapshot in `commit` counts for `main`.
+    /// A reference is a branch or a tag. It protects its own snapshot, and a branch also protects its recent ancestors.
     pub fn expire(&self, expiry: Expiry, commit: &mut Commit) {
         let now_ms = self.files.clock.now_ms();
         let added = commit.updates.iter().filter(|update| matches!(update, Update::AddSnapshot { .. })).count();
@@ -34,6 +35,8 @@ impl Table {
         let mut snapshots: Vec<&Snapshot> = self.metadata.snapshots.iter().collect();
         snapshots.sort_by_key(|snapshot| snapshot.sequence_number);
 
+        // Without a maximum age, a snapshot is old if it is among the `surplus` beyond the count, or if its successor
+        // is older than the retention.
         let surplus = snapshots.len().saturating_sub(expiry.max_count.saturating_sub(added));
         let cutoff_ms = now_ms.saturating_sub(expiry.retention_ms);
         let pairs = snapshots.windows(2).enumerate();
@@ -44,14 +47,17 @@ impl Table {
             None => old_by_default.contains(&snapshot.snapshot_id),
         };
 
+        // The snapshots that a reference names, all snapshots in the history of a branch, and those of them that their
+        // branch keeps.
         let mut referenced = HashSet::new();
         let mut in_branches = HashSet::new();
         let mut retained = HashSet::new();
         for (name, reference) in &self.metadata.refs {
             let Some(head) = by_id.get(&reference.snapshot_id).copied() else { continue };
+            // The specification never expires the reference `main`.
             let max_ref_age_ms = self.retention(Some(reference), MAX_REF_AGE).filter(|_| name != MAIN);
             if max_ref_age_ms.is_some() && is_old(head, max_ref_age_ms) {
-                // Another engine may move the reference meanwhile.
+                // Another engine may move the reference meanwhile. The commit must then fail instead of removing it.
                 let snapshot_id = Some(head.snapshot_id);
                 commit.requirements.push(Requirement::AssertRefSnapshotId { r#ref: name.clone(), snapshot_id });
                 commit.updates.push(Update::RemoveSnapshotRef { ref_name: name.clone() });
@@ -67,6 +73,7 @@ impl Table {
             let parent = |child: &&Snapshot| by_id.get(&child.parent_snapshot_id?).copied();
             // The limit ends a cycle in corrupt metadata.
             let ancestors = std::iter::successors(Some(head), parent).take(by_id.len());
+            // `newer` counts the later snapshots of the branch, including those that this commit adds to `main`.
             for (newer, snapshot) in (if name == MAIN { added as i64 } else { 0 }..).zip(ancestors) {
                 in_branches.insert(snapshot.snapshot_id);
                 if newer < min_count || !is_old(snapshot, max_age_ms) {
@@ -75,6 +82,7 @@ impl Table {
             }
         }
 
+        // This many of the oldest snapshots exceed the memory limit, which overrides the retention of branches.
         let unaffordable = snapshots.len() - self.count_affordable(&snapshots);
         let max_age_ms = self.retention(None, MAX_SNAPSHOT_AGE);
         let expires = |(index, snapshot): &(usize, &&Snapshot)| match snapshot.snapshot_id {
@@ -90,6 +98,8 @@ impl Table {
         }
     }
 
+    /// A retention setting of a reference, or else the table's default for it. Without a reference, only the table's
+    /// counts.
     fn retention(&self, reference: Option<&Reference>, key: &str) -> Option<i64> {
         let of_table = || self.metadata.properties.get(&format!("history.expire.{key}"))?.trim().parse().ok();
         reference.and_then(|reference| reference.others.get(key)?.as_i64()).or_else(of_table)
@@ -98,6 +108,7 @@ impl Table {
     /// How many of the last snapshots fit into [`MAX_HISTORY_BYTES`].
     fn count_affordable(&self, snapshots: &[&Snapshot]) -> usize {
         let schemas = self.metadata.schemas.iter();
+        // Snapshots share schemas, so each schema counts only for the newest snapshot that has it.
         let mut uncounted: HashMap<_, _> = schemas.map(|schema| (schema["schema-id"].as_i64(), schema)).collect();
         let mut bytes = 0;
         let fits = |snapshot: &&&Snapshot| {

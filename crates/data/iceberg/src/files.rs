@@ -28,6 +28,7 @@ pub struct Warehouse {
     stores: Mutex<HashMap<String, Store>>,
     /// The URL of the configured store, whose client serves everything below it.
     home: Option<String>,
+    /// The URLs that no table may overlap.
     reserved: Vec<String>,
     scratch: Arc<Path>,
     clock: Clock,
@@ -67,15 +68,19 @@ impl Warehouse {
                  must not reach; choose another one"
             )));
         }
+
         let invalid = || Error::Invalid(format!("the location {url} is not supported"));
         let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
+        // The path of a `file:///` URL starts with a slash, which is no part of a name.
         let skipped = usize::from(rest.starts_with('/'));
         if !bucket_client::is_valid_name(&rest[skipped..]) {
             return Err(invalid());
         }
+
         // One client serves a whole bucket. For a directory, the first segment takes the place of the bucket.
         let bucket_end = rest[skipped..].find('/').map_or(rest.len(), |slash| slash + skipped);
         let bucket = &url[..scheme.len() + "://".len() + bucket_end];
+        // `root` is the URL that the store's client is opened for. Names in the store are relative to it.
         let root = self.home.as_deref().filter(|home| is_within(&url, home)).unwrap_or(bucket);
         let directory = url[root.len()..].trim_start_matches('/').to_owned();
         Ok(Files {
@@ -90,11 +95,13 @@ impl Warehouse {
         })
     }
 
+    /// The cached client for a bucket or a directory.
     fn store(&self, url: &str) -> Result<Store> {
         let mut stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(store) = stores.get(url) {
             return Ok(store.clone());
         }
+        // Any metadata can name a location, so the cache is bounded. Existing `Files` keep their own clients.
         if stores.len() == MAX_OPEN_STORES {
             stores.clear();
         }
@@ -105,6 +112,7 @@ impl Warehouse {
 }
 
 /// Engines have several spellings of one URL.
+/// This returns the one by which URLs are compared.
 fn normalize(url: &str) -> String {
     match url.split_once(':') {
         Some(("s3a" | "s3n", rest)) => format!("s3:{rest}"),
@@ -114,6 +122,7 @@ fn normalize(url: &str) -> String {
     }
 }
 
+/// Whether `inner` is `outer` or a URL below it.
 fn is_within(inner: &str, outer: &str) -> bool {
     inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -126,6 +135,7 @@ pub struct Files {
     directory: String,
     /// As the catalog spells it.
     location: String,
+    /// The location in its normalized spelling.
     pub(crate) url: String,
     /// The end of the names of the table's own files, if other tables may have the same location.
     pub(crate) suffix: String,
@@ -159,6 +169,7 @@ impl Files {
     /// When this crate began to write a file. `None` for the files of other writers and of other tables.
     pub fn creation_time(&self, path: &str) -> Option<i64> {
         let (stem, _) = path.rsplit('/').next()?.split_once('.')?;
+        // The stem is `vltava-TIME-RANDOM` with the suffix, as `new_path` writes it.
         stem.strip_suffix(&self.suffix)?.strip_prefix(OWN_PREFIX)?.split_once('-')?.0.parse().ok()
     }
 

@@ -78,6 +78,7 @@ pub(crate) struct Manifest {
     partitions: Vec<PartitionSummary>,
 }
 
+/// What the files of a manifest have in one partition field. The bounds are the lower and the upper one.
 #[derive(Clone, Debug)]
 struct PartitionSummary {
     has_null: bool,
@@ -85,6 +86,7 @@ struct PartitionSummary {
     bounds: [Option<Vec<u8>>; 2],
 }
 
+/// The statuses in the order of `file_counts` and `row_counts`, each with the start of its fields' names.
 const COUNTED: [(Status, &str); 3] =
     [(Status::Added, "added"), (Status::Existing, "existing"), (Status::Deleted, "deleted")];
 
@@ -107,9 +109,11 @@ impl Manifest {
         self.row_counts[0].saturating_add(self.row_counts[1])
     }
 
+    /// Reads the manifest. An entry without a snapshot id or a sequence number inherits that of the manifest.
     pub(crate) async fn entries(&self, files: &Files) -> Result<Vec<Entry>> {
         avro::read(&self.path, &files.get(&self.path).await?, |row| {
             let inherited = |name| row.get(name).long().unwrap_or(self.sequence_number);
+            // The position of a status is its number in the file.
             let statuses = [Status::Existing, Status::Added, Status::Deleted];
             Some(Entry {
                 status: *statuses.get(usize::try_from(row.get("status").long()?).ok()?)?,
@@ -137,6 +141,7 @@ impl Manifest {
             write_optional(&mut rows, Some(entry.file_sequence_number), write_long);
             write_file(&mut rows, &entry.file, typed)?;
         }
+
         let header = [
             ("schema", origin.schema.to_string()),
             ("schema-id", origin.schema["schema-id"].to_string()),
@@ -146,7 +151,9 @@ impl Manifest {
             ("content", if has_deletes { "deletes" } else { "data" }.to_owned()),
         ];
         let schema = entry_schema(typed).to_string();
+        // The random bytes are Avro's sync marker.
         let content = avro::write(&schema, &header, entries.len(), rows, files.random.next_16())?;
+
         let with = |status| entries.iter().filter(move |entry| entry.status == status);
         let live = entries.iter().filter(|entry| entry.status != Status::Deleted);
         let manifest = Manifest {
@@ -159,6 +166,7 @@ impl Manifest {
             snapshot_id: origin.snapshot_id,
             file_counts: COUNTED.map(|(status, _)| with(status).count() as i64),
             row_counts: COUNTED.map(|(status, _)| with(status).map(|entry| entry.file.rows).sum()),
+            // The bounds of each partition field let a reader skip the whole manifest.
             partitions: typed.summarize(entries),
         };
         files.put(&manifest.path, content).await?;
@@ -166,7 +174,9 @@ impl Manifest {
     }
 }
 
+/// Converts the record `data_file` of a manifest entry. `None` if a required field is missing or invalid.
 fn read_file(row: &Value<'_>, spec_id: i32) -> Option<DataFile> {
+    // The statistics are maps by field id, which Avro has as arrays of records with a key and a value.
     let id = |pair: &Value<'_>| i32::try_from(pair.get("key").long()?).ok();
     let counts =
         |name| row.get(name).items().iter().filter_map(|item| Some((id(item)?, item.get("value").long()?))).collect();
@@ -174,6 +184,7 @@ fn read_file(row: &Value<'_>, spec_id: i32) -> Option<DataFile> {
         row.get(name).items().iter().filter_map(|item| Some((id(item)?, item.get("value").bytes()?.into()))).collect()
     };
     let longs = |name| row.get(name).items().iter().filter_map(Value::long).collect();
+    // The position of a content is its number in the file. Without the field, it is a data file.
     let contents = [Content::Data, Content::PositionDeletes, Content::EqualityDeletes];
     let mut file = DataFile {
         content: *contents.get(usize::try_from(row.get("content").long().unwrap_or(0)).ok()?)?,
@@ -193,12 +204,13 @@ fn read_file(row: &Value<'_>, spec_id: i32) -> Option<DataFile> {
         sort_order_id: row.get("sort_order_id").long(),
         referenced_file: row.get("referenced_data_file").text(),
     };
-    // Most writers name the only data file just by equal bounds.
+    // For a position delete file, most writers name the only data file just by equal bounds of the column `file_path`.
     let lower = file.lower_bounds.iter().find(|bound| bound.0 == DELETED_PATH_ID && file.upper_bounds.contains(bound));
     file.referenced_file = file.referenced_file.or(lower.and_then(|(_, path)| String::from_utf8(path.clone()).ok()));
     Some(file)
 }
 
+/// Appends the record `data_file`. Avro has no names in its rows, so the order must be that of `entry_schema`.
 fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Result<()> {
     write_long(out, file.content as i64);
     write_bytes(out, file.path.as_bytes());
@@ -220,7 +232,7 @@ fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Resu
         });
     }
 
-    // No key metadata.
+    // No key metadata: 0 selects the null branch of its union.
     out.push(0);
     write_array(out, &file.split_offsets, |out, offset| write_long(out, *offset));
     write_array(out, &file.equality_ids, |out, id| write_long(out, *id));
@@ -229,8 +241,10 @@ fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Resu
     Ok(())
 }
 
+/// Reads the manifest list at this URL.
 pub(crate) async fn read_list(files: &Files, path: &str) -> Result<Vec<Manifest>> {
     let summary = |row: &Value<'_>| PartitionSummary {
+        // A boolean is decoded as 0 or 1. Without the flag, the partition may have nulls.
         has_null: row.get("contains_null").long() != Some(0),
         has_nan: row.get("contains_nan").long().map(|flag| flag != 0),
         bounds: ["lower_bound", "upper_bound"].map(|name| row.get(name).bytes().map(Vec::from)),
@@ -276,6 +290,7 @@ pub(crate) async fn write_list(files: &Files, origin: &Origin<'_>, manifests: &[
         }
         // Java needs an empty array rather than null for an unpartitioned table.
         match manifest.partitions.is_empty() {
+            // The 2 is the union's branch 1 in zigzag encoding, and the 0 ends the array.
             true => rows.extend([2, 0]),
             false => write_array(&mut rows, &manifest.partitions, |out, summary| {
                 out.push(summary.has_null.into());
@@ -298,6 +313,7 @@ pub(crate) async fn write_list(files: &Files, origin: &Origin<'_>, manifests: &[
     Ok(path)
 }
 
+/// A field of an Avro record, with its Iceberg field id.
 fn required(id: i32, name: &str, kind: impl Into<Json>) -> Json {
     json!({"name": name, "type": kind.into(), "field-id": id})
 }
@@ -314,7 +330,9 @@ fn array(element_id: i32, items: impl Into<Json>) -> Json {
     json!({"type": "array", "items": items.into(), "element-id": element_id})
 }
 
+/// The Avro schema of a manifest. The ids are those that the specification assigns.
 fn entry_schema(typed: &TypedSpec<'_>) -> Json {
+    // Avro's own maps need string keys, so a map by field id is an array of records. The value's id follows the key's.
     let map = |id, name, key_id: i32, kind: &str| {
         let fields = vec![required(key_id, "key", "int"), required(key_id + 1, "value", kind)];
         let items = record(&format!("k{key_id}_v{}", key_id + 1), fields);
@@ -349,6 +367,7 @@ fn entry_schema(typed: &TypedSpec<'_>) -> Json {
     record("manifest_entry", entry)
 }
 
+/// The Avro schema of a manifest list. The ids are those that the specification assigns.
 fn list_schema() -> Json {
     let summary = vec![
         required(509, "contains_null", "boolean"),

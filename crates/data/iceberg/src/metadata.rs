@@ -238,6 +238,7 @@ impl NewTable {
         let sort_order = self.write_order.unwrap_or_else(|| json!({"fields": []}));
         let updates = vec![
             Update::AddSchema { schema: self.schema, last_column_id: None },
+            // In each of these updates, the id -1 stands for what the previous update adds.
             Update::SetCurrentSchema { schema_id: -1 },
             Update::AddSpec { spec: self.partition_spec.unwrap_or_default() },
             Update::SetDefaultSpec { spec_id: -1 },
@@ -261,6 +262,7 @@ impl Metadata {
     pub(crate) fn blank(location: String, uuid: [u8; 16]) -> Metadata {
         // Version 4, variant 1.
         let uuid = u128::from_be_bytes(uuid) & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62;
+        // The sort order 0 is the empty one, which means unsorted.
         let others = [("sort-orders", json!([{"order-id": 0, "fields": []}])), ("default-sort-order-id", json!(0))];
         Metadata {
             format_version: 2,

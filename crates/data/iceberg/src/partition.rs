@@ -43,6 +43,7 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// Whether two files may be in the same partition. `false` is certain, and `true` is not.
     /// Bytes are not compared, because the length of a decimal depends on the precision at the time of writing.
     pub(crate) fn may_equal(&self, other: &Partition) -> bool {
         let may_equal = |pair| match pair {
@@ -66,6 +67,7 @@ pub(crate) enum Transform {
 }
 
 impl Transform {
+    /// Parses a name such as `day` or `bucket[16]`. `None` for an unknown one.
     pub(crate) fn parse(name: &str) -> Option<Transform> {
         let width =
             |prefix| name.strip_prefix(prefix)?.strip_suffix(']')?.parse().ok().filter(|width: &i32| *width > 0);
@@ -100,12 +102,15 @@ impl Transform {
         }
     }
 
+    /// Transforms an integer, a boolean, a date in days, or a time in microseconds. `source` is the column's type. The
+    /// time transforms count from 1970.
     #[inline]
     fn of_long(self, source: Kind, number: i64) -> PartitionValue<'static> {
         let days = || if source == Kind::Date { number } else { number.div_euclid(24 * HOUR_MICROS) };
         let months = || data::time::date_of(days()).map(|[year, month, _]| (year - 1970) * 12 + month - 1);
         let value = match self {
             Transform::Identity => Some(number),
+            // The specification hashes an int as a long, so that a promotion keeps the buckets.
             Transform::Bucket(count) => Some(bucket(&number.to_le_bytes(), count)),
             // Java's result wraps around too.
             Transform::Truncate(width) => {
@@ -121,6 +126,7 @@ impl Transform {
         value.map_or(PartitionValue::Null, PartitionValue::Long)
     }
 
+    /// Transforms a value that a column keeps as bytes. A decimal is its unscaled value in 16 bytes.
     fn of_bytes(self, source: Kind, bytes: &[u8]) -> PartitionValue<'_> {
         let decimal = bytes.try_into().ok().filter(|_| matches!(source, Kind::Decimal { .. })).map(i128::from_be_bytes);
         match (self, decimal) {
@@ -132,10 +138,12 @@ impl Transform {
             }
             (Transform::Truncate(width), None) => {
                 // The width of a string counts code points.
+                // In UTF-8, every byte but a continuation byte (`10xxxxxx`) starts a code point.
                 let is_start = |index: &usize| source != Kind::String || bytes[*index] & 0xc0 != 0x80;
                 let end = (0..bytes.len()).filter(is_start).nth(width as usize).unwrap_or(bytes.len());
                 PartitionValue::Bytes(bytes[..end].into())
             }
+            // Only `void` is left, because the time transforms do not apply to these types.
             _ => PartitionValue::Null,
         }
     }
@@ -144,9 +152,11 @@ impl Transform {
 /// Big-endian two's complement in the fewest bytes.
 pub(crate) fn shortest_bytes(number: i128) -> Vec<u8> {
     let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
+    // One sign bit must stay, so only whole bytes of the others are dropped.
     number.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec()
 }
 
+/// The specification's bucket of a value: its hash without the sign bit, modulo the number of buckets.
 fn bucket(bytes: &[u8], count: i32) -> i64 {
     i64::from((murmur3(bytes) & i32::MAX) % count)
 }
@@ -214,7 +224,10 @@ impl Partitioner {
             let unknown = || Error::Invalid(format!("the partition transform {name} is not supported"));
             let transform = Transform::parse(name).ok_or_else(unknown)?;
             sources.push(match schema.root().find(field.source_id) {
+                // `void` always gives null, so its column may have been dropped. The type and the position are
+                // placeholders.
                 _ if transform == Transform::Void => Source { transform, kind: Kind::Int, column: 0 },
+                // A leaf with a depth is within a list or a map, and may have several values in a row.
                 Some(leaf) if leaf.depth == 0 && transform.result(leaf.kind).is_some() => {
                     Source { transform, kind: leaf.kind, column: leaf.columns.start }
                 }
@@ -247,6 +260,7 @@ impl Partitioner {
         let groups = self.group(&batch);
         let to_part =
             |((values, rows), batch)| Part { partition: Partition { spec_id: self.spec_id, values }, rows, batch };
+        // A batch in one partition needs no copy.
         if groups.len() == 1 {
             return groups.into_iter().zip([batch]).map(to_part).collect();
         }
@@ -261,7 +275,9 @@ impl Partitioner {
         groups.into_iter().zip(batches).map(to_part).collect()
     }
 
+    /// The values of each partition in the batch, with the positions of its rows.
     fn group(&self, batch: &Batch) -> Vec<(Vec<PartitionValue<'static>>, Vec<usize>)> {
+        // A span is the part of a column that belongs to one row.
         let mut spans: Vec<_> = self.sources.iter().map(|source| batch.columns[source.column].spans()).collect();
         let mut groups: BTreeMap<Vec<PartitionValue<'_>>, Vec<usize>> = BTreeMap::new();
         let mut values = Vec::new();
@@ -271,6 +287,7 @@ impl Partitioner {
                 let span = spans.next().expect("each column has all rows");
                 values.push(source.value(&batch.columns[source.column], &span.values));
             }
+            // The lookup comes first, so that the values are cloned only for a new partition.
             match groups.get_mut(&values) {
                 Some(rows) => rows.push(row),
                 None => drop(groups.insert(values.clone(), vec![row])),

@@ -45,6 +45,7 @@ impl Field {
         };
         for (child, name) in children.iter_mut().zip(names) {
             child.name = (*name).to_owned();
+            // A map's key cannot be null.
             child.is_required |= *name == "key";
         }
         let name = name.into();
@@ -92,9 +93,12 @@ impl Field {
         if parts.is_empty() { self.kind.name() } else { format!("{}<{}>", self.kind.name(), parts.join(", ")) }
     }
 
+    /// Sets the levels and the columns of this field and of those within it. `definition` and `depth` are the levels at
+    /// which the field's parent exists, and `first_column` is the position of its first leaf.
     fn lay_out(&mut self, definition: i16, depth: i16, first_column: usize) {
         self.definition = definition + i16::from(!self.is_required);
         self.depth = depth;
+        // In Parquet, a list or a map has a repeated group around its children, which adds one to both levels.
         let repeats = i16::from(matches!(self.kind, Kind::List | Kind::Map));
         let mut end = first_column + usize::from(!self.kind.is_nested());
         for child in &mut self.children {
@@ -104,6 +108,7 @@ impl Field {
         self.columns = first_column..end;
     }
 
+    /// The type as Iceberg's metadata has it: a name, or an object for a nested type.
     fn type_json(&self) -> Value {
         match (self.kind, &self.children[..]) {
             (Kind::List, [element]) => json!({
@@ -131,7 +136,11 @@ impl Field {
         json
     }
 
+    /// Makes a field from its parts in Iceberg's JSON, where `kind` is its type. `None` if one is invalid or not
+    /// supported.
     fn parse(name: &str, id: &Value, required: &Value, kind: &Value) -> Option<Field> {
+        // The element, the key or the value, whose id and flag are beside it, such as `element-id` and
+        // `element-required`.
         let part = |name: &str| {
             Field::parse(name, &kind[format!("{name}-id")], &kind[format!("{name}-required")], &kind[name])
         };
@@ -152,6 +161,7 @@ impl Field {
         Some(Field { id: id.as_i64()?.try_into().ok()?, is_required: *required == true, ..field })
     }
 
+    /// Removes the other leaves, and the nested fields that become empty. Returns whether this field itself stays.
     fn keep_leaves(&mut self, is_kept: &impl Fn(&Field) -> bool) -> bool {
         self.children.retain_mut(|child| child.keep_leaves(is_kept));
         if self.kind.is_nested() { !self.children.is_empty() } else { is_kept(self) }
@@ -168,6 +178,7 @@ impl Schema {
     /// A schema with these columns.
     pub fn new(fields: Vec<Field>) -> Schema {
         let mut root = Field { is_required: true, ..Field::nested("", Kind::Struct, fields) };
+        // The row itself has the definition level 0 and the depth 0, and its columns start at position 0.
         root.lay_out(0, 0, 0);
         Schema { root }
     }
@@ -193,6 +204,7 @@ impl Schema {
 
     /// Reads the form in a table's metadata.
     pub fn from_json(json: &Value) -> Result<Schema> {
+        // The root is parsed as a required field without a name and with the id 0.
         let root = Field::parse("", &0.into(), &true.into(), json).filter(|root| root.kind == Kind::Struct);
         let root = root.ok_or_else(|| Error::invalid("the schema is invalid, or has a type that is not supported"))?;
         Ok(Schema::new(root.children))

@@ -26,7 +26,9 @@ pub struct LiveFile {
     pub file: DataFile,
     /// The upper bound of the long or timestamp column that the caller has asked for.
     pub upper_bound: Option<i64>,
+    /// The data sequence number. Position deletes apply only to data files whose number is not higher than theirs.
     sequence_number: i64,
+    /// The URL of the manifest that lists it.
     pub(crate) manifest: String,
 }
 
@@ -60,12 +62,14 @@ impl LiveFiles {
     /// The position delete files whose data files have left the table, as after another engine's rewrite.
     pub fn dangling_deletes(&self) -> Vec<&LiveFile> {
         let paths: HashSet<&str> = self.data.iter().map(|data| data.file.path.as_str()).collect();
-        let own = self.deletes.iter().filter(|(path, _)| !paths.contains(path.as_str())).flat_map(|(_, files)| files);
+        let of_one_file =
+            self.deletes.iter().filter(|(path, _)| !paths.contains(path.as_str())).flat_map(|(_, files)| files);
+        // A shared delete file applies only to the data files of its partition that are not newer than itself.
         let is_unused = |shared: &&LiveFile| {
             let mut older = self.data.iter().take_while(|data| data.sequence_number <= shared.sequence_number);
             !older.any(|data| data.file.partition.may_equal(&shared.file.partition))
         };
-        own.chain(self.shared_deletes.iter().filter(is_unused)).collect()
+        of_one_file.chain(self.shared_deletes.iter().filter(is_unused)).collect()
     }
 
     /// The deleted rows of a data file, in ascending order.
@@ -75,6 +79,7 @@ impl LiveFiles {
         for delete in deletes {
             read_deleted_positions(files, &delete.file, &data.file.path, &mut positions).await?;
         }
+        // A position beyond the file's rows deletes nothing, and several delete files can name one row.
         positions.retain(|position| i64::from(*position) < data.file.rows);
         positions.sort_unstable();
         positions.dedup();
@@ -83,6 +88,7 @@ impl LiveFiles {
 }
 
 impl Table {
+    /// The manifests of the current snapshot, without those that list only removed files.
     pub(crate) async fn manifests(&self) -> Result<Vec<Manifest>> {
         let Some(snapshot) = self.metadata.snapshot() else { return Ok(Vec::new()) };
         let mut manifests = manifest::read_list(&self.files, &snapshot.manifest_list).await?;
@@ -91,6 +97,7 @@ impl Table {
     }
 
     /// The values of a column in the data files, including deleted rows. `None` if a file lacks the statistics.
+    /// Nulls do not count. `id` is the column's field id.
     pub async fn count_values(&self, id: i32) -> Result<Option<i64>> {
         let mut count = 0_i64;
         for manifest in self.manifests().await? {
@@ -135,6 +142,7 @@ impl Table {
     }
 
     /// Removes the URLs that a snapshot needs.
+    /// What remains in `paths` is referenced by no snapshot of this version.
     pub async fn remove_referenced(&self, paths: &mut BTreeSet<String>) -> Result<()> {
         // File names are unique, and engines may spell the rest of a URL differently.
         let name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
@@ -147,6 +155,7 @@ impl Table {
             unreferenced.remove(&name(&snapshot.manifest_list));
             for manifest in manifest::read_list(&self.files, &snapshot.manifest_list).await? {
                 unreferenced.remove(&name(&manifest.path));
+                // Snapshots share most of their manifests, so each is read only once.
                 if seen.insert(name(&manifest.path)) {
                     let entries = manifest.entries(&self.files).await?;
                     for entry in entries.iter().filter(|entry| entry.status != Status::Deleted) {

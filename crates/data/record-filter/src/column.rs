@@ -48,6 +48,7 @@ pub enum Cell<'a> {
 }
 
 impl Column {
+    /// `field` is `None` for the topic.
     pub(crate) fn new(name: String, source: String, mut field: Option<Field>, shape: Shape) -> Column {
         // A column shows every value of a repeated name, so that none is hidden.
         if let Some(Field::Part(_, path)) = &mut field {
@@ -81,6 +82,7 @@ impl Column {
     }
 
     /// The column of one member of a spread. It has the member's name, or with `is_qualified` its whole path.
+    /// A *spread* is a column such as `value.*`.
     pub fn member(&self, name: &str, is_qualified: bool) -> Column {
         let mut field = self.field.clone();
         if let Some(Field::Part(_, path)) = &mut field {
@@ -103,7 +105,9 @@ impl Column {
 
 /// One value that a column selects.
 enum Found<'a> {
+    /// The JSON text of a value within a key or a value.
     Json(&'a [u8]),
+    /// A whole key, value or header. `None` is null.
     Bytes(Option<&'a [u8]>),
     Number(i64),
     Text(String),
@@ -134,6 +138,7 @@ impl Found<'_> {
 /// A record from which columns are read.
 pub struct Fields<'a> {
     record: &'a ConsumerRecord,
+    /// The key (0) and the value (1), after decoding.
     parts: [Option<&'a [u8]>; 2],
     /// For each part, whether it is JSON. That is checked once, when a column first needs it.
     is_json: [std::cell::OnceCell<bool>; 2],
@@ -149,8 +154,10 @@ impl<'a> Fields<'a> {
     pub fn text(&self, column: &Column, max_bytes: usize) -> Option<Vec<u8>> {
         let mut all = Vec::new();
         self.visit(column, &mut |found| {
+            // Each value gets a separator of 2 bytes before it, and the first separator is dropped at the end.
             all.extend_from_slice(b", ");
             all.extend_from_slice(found.content().as_deref().unwrap_or(b"null"));
+            // `true` ends the visit.
             all.len() - 2 > max_bytes
         });
         all.get(2..).map(<[u8]>::to_vec)
@@ -164,6 +171,7 @@ impl<'a> Fields<'a> {
 
     /// The column's CSV cell, and whether it got an apostrophe. Null and a missing field are empty, and several values
     /// and binary data are JSON.
+    /// The apostrophe keeps a spreadsheet from running the text as a formula.
     pub fn cell(&self, column: &Column) -> (String, bool) {
         match self.all(column).as_slice() {
             [] => (String::new(), false),
@@ -197,6 +205,7 @@ impl<'a> Fields<'a> {
             }
             Some(Found::Number(number)) => Cell::Literal(number.to_string().into()),
             Some(Found::Text(text)) => Cell::Text(text.into()),
+            // `content` is `None` for null, and strips the quotes of a string. So the first byte must tell the type.
             Some(Found::Json(json)) => match (json::content(json), json.trim_ascii_start().first()) {
                 (None, _) => Cell::Null,
                 (Some(content), Some(b'"' | b'{' | b'[')) => Cell::Text(text(content)),
@@ -214,6 +223,7 @@ impl<'a> Fields<'a> {
 
     /// The fields that this record has, such as `value.total` and `header.source`.
     pub fn paths(&self) -> Vec<String> {
+        // Appends the path of each member of `json`, and those of the members within it.
         fn add(prefix: &str, json: &[u8], depth: usize, paths: &mut Vec<String>) {
             for (name, value) in json::members(json).filter(|_| depth < MAX_LISTED_DEPTH).unwrap_or_default() {
                 let path = format!("{prefix}{}", parse::step_to(&String::from_utf8_lossy(&name)));
@@ -230,10 +240,12 @@ impl<'a> Fields<'a> {
         paths
     }
 
+    /// Every value that the column selects.
     fn all(&self, column: &Column) -> Vec<Found<'a>> {
         let mut all = Vec::new();
         self.visit(column, &mut |found| {
             all.push(found);
+            // `false` continues the visit.
             false
         });
         all
@@ -242,22 +254,26 @@ impl<'a> Fields<'a> {
     /// Passes the selected values to `take` until it returns true.
     fn visit(&self, column: &Column, take: &mut dyn FnMut(Found<'a>) -> bool) {
         let record = self.record;
+        // For `integer(…)`, bytes of an integer's length become that number, and all others stay as they are.
         let take = &mut |found: Found<'a>| match found {
             Found::Bytes(Some(bytes)) if column.shape == Shape::Integer => {
                 take(content::integer(bytes).map_or(found, Found::Number))
             }
             found => take(found),
         };
+        // Each arm says whether `take` has asked to stop, which does not matter after the last value.
         match &column.field {
             None => take(Found::Text(record.partition.topic.to_string())),
             Some(Field::Partition) => take(Found::Number(record.partition.partition.into())),
             Some(Field::Offset) => take(Found::Number(record.offset)),
+            // A negative timestamp means that the record has none.
             Some(Field::Timestamp) if record.timestamp_ms < 0 => false,
             Some(Field::Timestamp) => take(Found::Text(time::format(record.timestamp_ms))),
             Some(Field::Header(name)) => record
                 .headers
                 .iter()
                 .any(|header| header.key == name.as_bytes() && take(Found::Bytes(header.value.as_deref()))),
+            // An integer is read from the record's own bytes, and not from the decoded ones.
             Some(Field::Part(part, path)) if path.is_empty() && column.shape == Shape::Integer => {
                 take(Found::Bytes([&record.key, &record.value][*part].as_deref()))
             }
@@ -268,16 +284,18 @@ impl<'a> Fields<'a> {
         };
     }
 
+    /// The whole key (0) or value (1), as JSON or as bytes.
     /// A key such as `007` or `true` stays text. Only an object, an array and what a schema has decoded are JSON.
     fn whole(&self, part: usize) -> Found<'a> {
         let raw = [&self.record.key, &self.record.value][part].as_deref();
         let is_structure = |text: &[u8]| matches!(text.trim_ascii_start().first(), Some(b'{' | b'['));
-        // Embedded, this object would stand for binary data.
+        // In the output, `{"base64": …}` stands for binary data. So a record's own object of that form stays text.
         let is_base64 = |text: &[u8]| {
             text.trim_ascii_start()
                 .strip_prefix(b"{")
                 .is_some_and(|members| members.trim_ascii_start().starts_with(b"\"base64\""))
         };
+        // A part that differs from the record's bytes has been decoded with a schema.
         let may_be_json =
             self.parts[part].is_some_and(|text| (is_structure(text) && !is_base64(text)) || Some(text) != raw);
         match may_be_json.then(|| self.json_of(part)).flatten() {
@@ -286,11 +304,13 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// The key (0) or the value (1), if it is valid JSON.
     fn json_of(&self, part: usize) -> Option<&'a [u8]> {
         self.parts[part].filter(|text| *self.is_json[part].get_or_init(|| json::is_valid(text)))
     }
 }
 
+/// The JSON of the values that a column has selected. A path with `[*]` always gives an array.
 fn as_json(column: &Column, all: &[Found<'_>]) -> String {
     match all {
         [] if !column.is_list() => "null".to_owned(),

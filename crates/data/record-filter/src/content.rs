@@ -27,6 +27,7 @@ pub fn printable(bytes: &[u8]) -> Result<&str, String> {
     }
 }
 
+/// Whether it is a control character other than a tab or a line break.
 fn is_control(byte: &u8) -> bool {
     *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')
 }

@@ -12,10 +12,12 @@ const SPREADSHEET_DIGITS: usize = 15;
 /// A quoted cell, and whether apostrophes were added to it. Each place where a formula could start gets one.
 pub fn cell(text: &str) -> (String, bool) {
     let is_number = text.parse::<f64>().is_ok_and(f64::is_finite);
+    // A number such as `-5` is harmless. A spreadsheet may also run a cell that starts with a tab or a carriage return.
     escaped(text, &|index, piece| !is_number && (is_formula(piece) || (index == 0 && piece.starts_with(['\t', '\r']))))
 }
 
 /// Like [`cell`], but text that cannot call a function, such as a phone number or an item of a list, stays as it is.
+/// The flag says whether apostrophes were added.
 pub fn guarded(text: &str) -> (String, bool) {
     escaped(text, &|_, piece| needs_guard(piece))
 }
@@ -48,11 +50,13 @@ pub fn is_changed_by_spreadsheets(text: &str) -> bool {
     let looks_numeric = text.contains(|character: char| character.is_ascii_digit())
         && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE/%".contains(&byte));
     if !looks_numeric {
+        // A lone sign, such as `-`, is no formula.
         return is_formula(text) && text.trim().len() > 1;
     }
 
     let magnitude = text.strip_prefix('-').unwrap_or(text);
     if text.parse::<f64>().is_ok() {
+        // A spreadsheet shows `007` as `7`, `1.50` as `1.5`, and `+1` or `1e3` in a notation of its own.
         let has_leading_zero = matches!(magnitude.as_bytes(), [b'0', b'0'..=b'9', ..]);
         let has_trailing_zero = magnitude.contains('.') && magnitude.ends_with('0') && !magnitude.ends_with(".0");
         return has_leading_zero || has_trailing_zero || magnitude.contains(['+', 'e', 'E']) || loses_digits(text);
@@ -67,6 +71,8 @@ pub fn loses_digits(number: &str) -> bool {
     number.trim_start_matches('-').bytes().take_while(u8::is_ascii_digit).count() > SPREADSHEET_DIGITS
 }
 
+/// A quoted cell, and whether it got an apostrophe. The text is split into *pieces* after each separator, and
+/// `needs_apostrophe` gets the index and the text of each.
 fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (String, bool) {
     // A lone dash is text to a spreadsheet. After a separator it is not alone, because the next cells follow it.
     if text == "-" {
@@ -85,19 +91,24 @@ fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (Strin
     (quoted(&cell), is_escaped)
 }
 
+/// The piece from where a formula would start: after white space, quotes and a byte-order mark.
 /// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
 fn formula_start(piece: &str) -> &str {
     piece
         .trim_start_matches(|character: char| character.is_whitespace() || matches!(character, '"' | '\'' | '\u{feff}'))
 }
 
+/// Whether the piece starts with a character that begins a formula, in its ASCII or its full-width form.
 fn is_formula(piece: &str) -> bool {
     formula_start(piece).starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
+/// Whether the piece starts like a formula, and is neither an amount such as `-1,200 €` nor a complete text that cannot
+/// call a function.
 fn needs_guard(piece: &str) -> bool {
     let text = formula_start(piece).trim_end().trim_end_matches(';');
     let consists_of = |is_plain: fn(char) -> bool| text.chars().all(|char| is_plain(char) || " +-./@".contains(char));
+    // A call needs both a name and parentheses, so letters alone and parentheses alone are harmless.
     let calls_nothing = consists_of(|character| character.is_alphanumeric() || ",:?".contains(character))
         || consists_of(|character| character.is_ascii_digit() || "()".contains(character));
     // After an operator, the formula could continue in the next cell.

@@ -20,6 +20,7 @@ pub struct Filter {
     conditions: Vec<Condition>,
     /// Whether a condition reads the key, and the value.
     reads: [bool; 2],
+    /// The fields in the JSON of keys and values that the expressions test.
     paths: Vec<Column>,
 }
 
@@ -147,6 +148,7 @@ impl Condition {
         }
     }
 
+    /// Whether the record meets the condition. `parts` are its key and its value after decoding.
     fn holds(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         match self {
             Condition::All(all) => all.iter().all(|condition| condition.holds(record, parts)),
@@ -154,8 +156,11 @@ impl Condition {
             Condition::Not(inner) => !inner.holds(record, parts),
             Condition::Key(wanted) => is_key(wanted.as_bytes(), record.key.as_deref(), parts[0]),
             Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
+                // A null key or value has no members, and does not count for `exists`. Only a test of the whole part
+                // can pass.
                 (None, is_whole) => is_whole && !matches!(test, Test::Exists) && test.passes(None),
                 (bytes, true) => test.passes(bytes),
+                // A path can select several values, and one that passes is enough.
                 (Some(bytes), false) => json::any(bytes, path, &mut |found| test.passes_json(found)),
             },
             Condition::Test(Field::Header(name), test) => record
@@ -169,12 +174,14 @@ impl Condition {
     }
 }
 
+/// Whether the key, before (`raw`) or after decoding, is the wanted text.
 /// A decoded string counts without its quotes, and a binary integer as its digits.
 fn is_key(wanted: &[u8], raw: Option<&[u8]>, decoded: Option<&[u8]>) -> bool {
     let (Some(raw), Some(decoded)) = (raw, decoded) else { return false };
     if raw == wanted || decoded == wanted {
         return true;
     }
+    // The two differ if a schema has decoded the key to JSON.
     if raw != decoded {
         return json::content(decoded).is_some_and(|content| *content == *wanted);
     }
@@ -186,6 +193,8 @@ impl Test {
         Test::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
+    /// Whether a JSON value passes. Apart from numbers, the test applies to a string's content or to another value's
+    /// text.
     /// A JSON number compares as a number also with a literal in quotes, and so does an infinity that a decoder has named.
     fn passes_json(&self, json: &[u8]) -> bool {
         if let Test::Compare(operator, literal) = self {
@@ -207,6 +216,7 @@ impl Test {
     /// `None` is null. JSON also counts without its escapes, and a binary integer also as its digits.
     fn passes(&self, text: Option<&[u8]>) -> bool {
         // `!=` must hold for both forms, and any other test for one.
+        // `decisive` is the outcome that makes a test of the other form unnecessary.
         let decisive = !matches!(self, Test::Compare(Operator::NotEqual, _));
         if self.passes_as_is(text) == decisive {
             return decisive;
@@ -215,11 +225,14 @@ impl Test {
             Some(integer) => Some(integer.to_string().into_bytes()),
             None => json::without_escapes(text),
         });
+        // Without another form, the outcome of the first one stands.
         other.map_or(!decisive, |other| self.passes_as_is(Some(&other)))
     }
 
+    /// Tests exactly these bytes. `None` is null.
     fn passes_as_is(&self, text: Option<&[u8]>) -> bool {
         match self {
+            // The caller has found the field, or it would not test it.
             Test::Exists => true,
             Test::Contains(finder) => text.is_some_and(|text| finder.find(text).is_some()),
             Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text)),
@@ -229,6 +242,7 @@ impl Test {
                 (Some(text), Literal::Number(literal)) => {
                     Number::parse(text).and_then(|number| number.compare(*literal))
                 }
+                // The two have different types, and so no order.
                 _ => None,
             }),
         }
@@ -245,7 +259,9 @@ impl Test {
 /// texts. A time without a zone is UTC.
 fn compare_texts(text: &[u8], literal: &[u8]) -> Ordering {
     let instant = |bytes: &[u8]| {
+        // The shape `YYYY-MM-DDT` is checked first, because a date alone and other texts compare by their bytes.
         let is_time = matches!(bytes, [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b' ', ..]);
+        // The empty list means no formats besides the standard ones.
         Some(WrittenTime::parse(str::from_utf8(is_time.then_some(bytes)?).ok()?, &[])?.nanos)
     };
     match instant(literal).and_then(|literal| Some((instant(text)?, literal))) {
@@ -277,6 +293,7 @@ impl Number {
         text.parse().map(Number::Integer).ok().or_else(|| text.parse().map(Number::Float).ok())
     }
 
+    /// Two integers compare exactly, and any other pair as doubles. `None` if one is NaN.
     fn compare(self, other: Number) -> Option<Ordering> {
         let float = |number| match number {
             Number::Integer(integer) => integer as f64,

@@ -24,6 +24,7 @@ pub(super) fn any<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j
 }
 
 /// `json` starts with a value, and may continue after it. Returns `Some` when it finds a match.
+/// `None` stands both for no match and for malformed JSON.
 fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Option<()> {
     let Some((step, path)) = path.split_first() else {
         let (value, _) = split_value(json)?;
@@ -34,8 +35,10 @@ fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Op
         (b'[', Step::Index(_) | Step::Every) => false,
         _ => return None,
     };
+
     let mut rest = json[1..].trim_ascii_start();
     let mut index = 0;
+    // Each pass handles one member or item, with `rest` at its value. Without a comma after it, the search has failed.
     loop {
         let mut name = &[][..];
         if is_object {
@@ -95,6 +98,7 @@ fn unquote(value: &[u8]) -> Cow<'_, [u8]> {
     match value {
         [b'"', content @ .., b'"'] if !content.contains(&b'\\') => Cow::Borrowed(content),
         [b'"', ..] => {
+            // Only a string with escapes needs the parser. An invalid one keeps its quotes.
             serde_json::from_slice(value).map_or(Cow::Borrowed(value), |text: String| text.into_bytes().into())
         }
         _ => Cow::Borrowed(value),
@@ -103,6 +107,8 @@ fn unquote(value: &[u8]) -> Cow<'_, [u8]> {
 
 /// JSON text with the escapes in its strings replaced by their characters. `None` if there are none, or for other text.
 pub(super) fn without_escapes(mut json: &[u8]) -> Option<Vec<u8>> {
+    // The next two lines return early: for text that starts like no object, array or string, and for text without a
+    // backslash.
     json.trim_ascii_start().first().filter(|first| b"{[\"".contains(first))?;
     memchr::memchr(b'\\', json)?;
     let mut text = Vec::with_capacity(json.len());

@@ -46,6 +46,7 @@ pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<(Condition
         return Err(format!("The filter is longer than {MAX_EXPRESSION_BYTES} bytes."));
     }
     let mut parser = Parser { text, rest: text.trim_start(), reads, patterns: 0, paths: Vec::new() };
+    // The nesting starts at the depth 0.
     let condition = parser.any(0)?;
     if parser.rest.is_empty() {
         Ok((condition, parser.paths))
@@ -59,6 +60,7 @@ pub(super) fn columns(text: &str) -> Parsed<Vec<Column>> {
     let mut parser = Parser { text, rest: text.trim_start(), reads: &mut [false; 2], patterns: 0, paths: Vec::new() };
     let mut columns = Vec::new();
     loop {
+        // Extra commas are ignored.
         while parser.symbol(",") {}
         if parser.rest.is_empty() {
             return Ok(columns);
@@ -84,11 +86,15 @@ fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '-' | '$' | '@')
 }
 
+/// A recursive-descent parser. The methods `any`, `all`, `term`, `column`, `field` and `test` are the grammar's rules
+/// of those names, and `depth` counts the enclosing parentheses and `not`.
 struct Parser<'a> {
     text: &'a str,
     /// What has not been parsed. It does not start with white space.
     rest: &'a str,
+    /// Whether a field so far reads the key (0), and the value (1).
     reads: &'a mut [bool; 2],
+    /// The number of regular expressions so far.
     patterns: usize,
     /// The tested fields that have a path.
     paths: Vec<Column>,
@@ -122,8 +128,10 @@ impl<'a> Parser<'a> {
             let inner = self.any(depth + 1)?;
             return if self.symbol(")") { Ok(inner) } else { self.fail("expected and, or, or a closing parenthesis") };
         }
+
         let start = self.rest;
         let field = self.field()?;
+        // The caller gets each tested path as a column, named by the text that was just parsed.
         if matches!(&field, Field::Part(_, path) if !path.is_empty()) {
             let source = start[..start.len() - self.rest.len()].trim_end();
             self.paths.push(Column::new(source.to_owned(), source.to_owned(), Some(field.clone()), Shape::Plain));
@@ -138,10 +146,12 @@ impl<'a> Parser<'a> {
     fn column(&mut self) -> Parsed<Column> {
         let start = self.rest;
         let is_integer = self.symbol("integer(");
+        // A column without a field is the topic.
         let field = if self.keyword("topic") { None } else { Some(self.field()?) };
         let shape = match field {
             _ if is_integer && self.symbol(")") => Shape::Integer,
             _ if is_integer => return self.fail("expected a closing parenthesis"),
+            // A spread stands for one column for each member. They have the members' names, so it takes no `as`.
             Some(Field::Part(..)) if self.symbol(".*") => Shape::Spread,
             _ => Shape::Plain,
         };
@@ -157,7 +167,9 @@ impl<'a> Parser<'a> {
         Ok(Column::new(name, source, field, shape))
     }
 
+    /// If the next word is no field, the error suggests the nearest one, or a member of the value.
     fn field(&mut self) -> Parsed<Field> {
+        // `keyword` consumes the word that matches. Its position is the part: 0 for the key, and 1 for the value.
         if let Some(part) = ["key", "value"].into_iter().position(|name| self.keyword(name)) {
             self.reads[part] = true;
             return Ok(Field::Part(part, self.path()?));
@@ -184,9 +196,11 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The steps that follow a field's name, which may be none.
     fn path(&mut self) -> Parsed<Vec<Step>> {
         let mut path = Vec::new();
         while path.len() <= MAX_DEPTH {
+            // `.*` is no step. It ends a column, and is left for `column`.
             path.push(if !self.rest.starts_with(".*") && self.symbol(".") {
                 match self.word() {
                     "" => return self.fail(&format!("expected a name after the dot; {QUOTED_NAME}")),
@@ -201,6 +215,7 @@ impl<'a> Parser<'a> {
         self.fail(&format!("the path has more than {MAX_DEPTH} steps"))
     }
 
+    /// The rest of a step after its `[`.
     fn subscript(&mut self) -> Parsed<Step> {
         let step = if self.symbol("*") {
             Step::Every
@@ -227,6 +242,8 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The comparison for the partition, the offset or the timestamp. With `is_time`, the literal may also be a time in
+    /// quotes.
     fn integer_test(&mut self, is_time: bool) -> Parsed<Test> {
         let Some(operator) = self.operator() else { return self.fail("expected ==, !=, <, <=, > or >=") };
         let start = self.rest;
@@ -242,6 +259,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The regular expression after `matches`.
     fn pattern(&mut self) -> Parsed<Test> {
         let start = self.rest;
         let pattern = self.string("expected a regular expression in quotes")?;
@@ -253,6 +271,7 @@ impl<'a> Parser<'a> {
             Ok(regex) => Ok(Test::Matches(regex)),
             Err(error) => {
                 let message = error.to_string();
+                // The crate's message quotes the pattern on its first lines, and has the reason on the last.
                 let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
                 self.fail_at(start, &format!("invalid regular expression: {}", reason.trim_end_matches('.')))
             }
@@ -267,6 +286,7 @@ impl<'a> Parser<'a> {
         if self.keyword("null") {
             return Ok(Literal::Null);
         }
+        // A boolean compares as its JSON text.
         if let Some(word) = ["true", "false"].into_iter().find(|word| self.keyword(word)) {
             return Ok(Literal::Text(word.to_owned()));
         }
@@ -280,6 +300,7 @@ impl<'a> Parser<'a> {
     }
 
     /// A string in single or double quotes. A backslash that starts no escape stays, so that patterns can use `\d`.
+    /// `expected` is the error message if no string follows.
     fn string(&mut self, expected: &str) -> Parsed<String> {
         let mut characters = self.rest.char_indices();
         let Some((_, quote @ ('"' | '\''))) = characters.next() else { return self.fail(expected) };
@@ -307,14 +328,17 @@ impl<'a> Parser<'a> {
         self.rest.split(|character| !is_in_word(character)).next().unwrap_or_default()
     }
 
+    /// Consumes the next word if it is this keyword in any case, and returns whether it was.
     fn keyword(&mut self, keyword: &str) -> bool {
         self.word().eq_ignore_ascii_case(keyword) && !self.take(keyword.len()).is_empty()
     }
 
+    /// Consumes this exact text if it comes next, and returns whether it did.
     fn symbol(&mut self, symbol: &str) -> bool {
         self.rest.starts_with(symbol) && !self.take(symbol.len()).is_empty()
     }
 
+    /// Consumes `length` bytes and the white space after them. Returns those bytes.
     fn take(&mut self, length: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(length);
         self.rest = rest.trim_start();

@@ -45,10 +45,12 @@ struct Pending {
     ranges: VecDeque<Range<Offset>>,
     /// The position at the last fetch.
     fetched_at: Option<Offset>,
+    /// The number of consecutive fetches of this partition alone that did not advance it.
     empty_responses: u32,
 }
 
 impl Pending {
+    /// The next offset to read. `None` once all ranges have been read.
     fn position(&self) -> Option<Offset> {
         self.ranges.front().map(|range| range.start)
     }
@@ -65,6 +67,7 @@ impl Pending {
     }
 }
 
+/// What one round of Fetch requests has asked for and received.
 #[derive(Default)]
 struct Round {
     partitions: usize,
@@ -81,6 +84,7 @@ pub struct Reader {
     isolation: IsolationLevel,
     /// Whether it continues at the log start offset when retention has deleted the next records.
     skips_deleted: bool,
+    /// The partitions that wait for a round, and those of the last round whose responses are not used up.
     queue: VecDeque<Pending>,
     responses: Vec<(Pending, Result<FetchedRecords, AdminError>)>,
     /// How many partitions share a round. It shrinks when their batches do not fit their shares.
@@ -135,21 +139,29 @@ impl Reader {
         if let Some(event) = self.next_buffered() {
             return Some(event);
         }
+        // With no response and no queued partition left, the reader is done.
         self.queue.front()?;
         // Boxed because this future is large, and `next` is called for every record.
         Box::pin(self.fetch()).await;
         Some(Event::Progress)
     }
 
+    /// The next event from the responses of the last round. `None` once they are used up, and their unfinished
+    /// partitions are queued again.
     fn next_buffered(&mut self) -> Option<Event> {
         loop {
             let (pending, response) = self.responses.last_mut()?;
+            // The match returns a record or a skipped batch. It completes only when the response is finished, with the
+            // partition's error if it has one.
             let failure = match (pending.position(), response) {
+                // All ranges have been read, so the rest of the response, even an error, does not matter.
                 (None, _) => None,
                 (_, Err(error)) => Some(error.clone()),
                 (_, Ok(records)) => match records.next() {
                     Some(Ok(record)) => {
                         self.bytes_since_yield += size(&record);
+                        // A response can have records before a range or between two ranges. The position is then beyond
+                        // them.
                         pending.advance(record.offset);
                         if pending.position() != Some(record.offset) {
                             continue;
@@ -157,16 +169,19 @@ impl Reader {
                         pending.advance(record.offset.saturating_add(1));
                         return Some(Event::Record(record));
                     }
+                    // An error that affects only one batch skips that batch. Any other fails the partition.
                     Some(Err(error)) => match records.failed_batch_end() {
                         Some(end) => return Some(Event::Skipped(skip(pending, end, &error))),
                         None => Some(AdminError::Invalid(error.to_string())),
                     },
                     None => {
+                        // The offsets after the last record, such as transaction markers, count as read too.
                         pending.advance(records.next_offset());
                         None
                     }
                 },
             };
+
             let (pending, _) = self.responses.pop()?;
             let partition = pending.partition.partition;
             if failure.is_none() && pending.ranges.is_empty() {
@@ -178,9 +193,12 @@ impl Reader {
         }
     }
 
+    /// Queues a partition for the next round, unless it has returned nothing too often.
     fn requeue(&mut self, mut pending: Pending) -> Result<(), AdminError> {
         let has_stalled = pending.position() == pending.fetched_at;
         self.last_round.has_stalled |= has_stalled;
+        // Beside other partitions, a batch that is larger than the partition's share is not returned. So only an empty
+        // response to a fetch of this partition alone counts against it.
         let was_alone = self.last_round.partitions == 1;
         pending.empty_responses = if has_stalled && was_alone { pending.empty_responses + 1 } else { 0 };
         if pending.empty_responses >= MAX_EMPTY_RESPONSES {
@@ -191,7 +209,10 @@ impl Reader {
         Ok(())
     }
 
+    /// Runs one round: fetches the first `width` partitions of the queue, which must not be empty.
     async fn fetch(&mut self) {
+        // A stalled partition may need a larger share of the round's bytes, so fewer partitions get one. If the last
+        // round was mostly empty, more do.
         if self.last_round.has_stalled {
             self.width = self.last_round.partitions.div_ceil(2);
         } else if self.last_round.bytes < ROUND_BYTES / 4 {
@@ -220,6 +241,8 @@ impl Reader {
             let is_out_of_range =
                 response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::OffsetOutOfRange));
             let may_skip = is_out_of_range && self.skips_deleted;
+            // If the skip has used up the ranges, the partition goes to the responses, where it is reported as
+            // finished.
             if may_skip && self.skip_deleted(&mut pending).await && !pending.ranges.is_empty() {
                 self.queue.push_front(pending);
             } else {
@@ -231,6 +254,7 @@ impl Reader {
     /// Moves to the log start offset. Returns whether retention had deleted the records at the old position.
     async fn skip_deleted(&self, pending: &mut Pending) -> bool {
         let listed = self.admin.list_offsets([(pending.partition.clone(), OffsetSpec::Earliest)], self.isolation).await;
+        // If the lookup fails, the offset 0 leaves the position as it is, so the fetch's error stands.
         pending.advance(listed.into_values().next().and_then(|listed| listed.ok()?.offset).unwrap_or(0));
         pending.position() != pending.fetched_at
     }
@@ -241,6 +265,7 @@ fn skip(pending: &mut Pending, end: Offset, error: &ConsumerError) -> String {
     pending.advance(end);
     let (first, reason) = match error {
         ConsumerError::Corrupt { offset, reason, .. } => (*offset, reason.clone()),
+        // Such an error does not have the batch's first offset, so only the last one is named.
         other => (end - 1, other.to_string()),
     };
     let partition = pending.partition.partition;

@@ -55,6 +55,7 @@ impl WrittenTime {
         let mut formats = formats.iter().map(String::as_str).chain(CLOCK_FORMATS);
         let time = formats.find_map(|format| {
             let parsed = strtime::parse(format, text).ok()?;
+            // A caller's format may also be one for dates or for zoned times, which are no times of day.
             let is_clock = parsed.hour().is_some() && parsed.day().is_none() && parsed.offset().is_none();
             parsed.to_time().ok().filter(|_| is_clock && !text.contains(":60"))
         })?;
@@ -68,6 +69,7 @@ impl WrittenTime {
         EPOCH.checked_add(since_epoch).ok().filter(|time| time.year() >= 0).map(|time| time.to_string())
     }
 
+    /// A date and time without a zone, or at a fixed offset from UTC.
     fn of_civil(time: DateTime, offset_seconds: Option<i32>) -> WrittenTime {
         let offset_nanos = i128::from(offset_seconds.unwrap_or(0)) * 1_000_000_000;
         WrittenTime { nanos: time.duration_since(EPOCH).as_nanos() - offset_nanos, has_zone: offset_seconds.is_some() }
@@ -78,6 +80,7 @@ impl WrittenTime {
     }
 }
 
+/// Reads ISO 8601, with an optional offset and an optional zone in brackets. If it has both, the offset counts.
 fn iso(text: &str) -> Option<WrittenTime> {
     let pieces = Pieces::parse(text).ok()?;
     let civil = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
@@ -87,19 +90,25 @@ fn iso(text: &str) -> Option<WrittenTime> {
     }
 }
 
+/// Reads a text in one `strptime` format. `None` if it does not match.
 fn formatted(text: &str, format: &str) -> Option<WrittenTime> {
+    // `%s` is whole seconds since 1970, so a fraction is read separately, and padded to nanoseconds.
     if let ("%s", Some((seconds, fraction))) = (format, text.split_once('.')) {
         let is_fraction = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
         let nanos: i128 = format!("{fraction:0<9}").parse().ok().filter(|_| is_fraction)?;
         let whole = formatted(seconds, format)?;
         return Some(WrittenTime { nanos: whole.nanos + if text.starts_with('-') { -nanos } else { nanos }, ..whole });
     }
+
     let mut parsed = strtime::parse(format, text).ok()?;
     // A month or a year stands for its first day.
     if format.split('%').skip(1).all(|directive| directive.starts_with(['Y', 'y', 'm', 'b', 'B'])) {
         parsed.set_month(parsed.month().or(Some(1))).ok()?;
         parsed.set_day(Some(1)).ok()?;
     }
+
+    // The instant comes from `%s` or from a named zone if the text has one, and else from the date and an optional
+    // offset.
     if parsed.timestamp().is_some() {
         return parsed.to_timestamp().ok().map(WrittenTime::of_instant);
     }

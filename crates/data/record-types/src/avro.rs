@@ -1,4 +1,7 @@
 //! Avro's schemas as shapes, and its payloads as data.
+//!
+//! A *shape* is a declared type in the model that all formats share, and a *datum* is a value with that structure.
+//! `Detail::Substitute` marks a shape that only stands in for a type that the model lacks.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,6 +25,7 @@ fn is_null(schema: &AvroSchema, id: NodeId) -> bool {
     matches!(schema.node(id).kind, Avro::Null)
 }
 
+/// The shape of the type `id`. Beyond the `budget` of types and depth, it is the default shape, which gets no column.
 /// `path` has the enclosing types.
 fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mut Budget) -> Shape {
     if !budget.allows(path.len()) {
@@ -67,6 +71,8 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         Avro::Union(branches) => {
             let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(schema, *id)).collect();
             let name = |id: NodeId| schema.node(id).name().map_or(schema.node(id).label(), Name::short);
+            // A union of one type with null is that type. Any other becomes a struct with one field for each branch but
+            // null.
             match others[..] {
                 [only] => inner(only),
                 _ => Shape::nested(Kind::Struct, others.into_iter().map(|id| inner(id).named(name(id))))
@@ -76,6 +82,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     };
 
     path.pop();
+    // A schema from Kafka Connect names Debezium's logical types in properties, whose values are JSON text.
     let connect_name = node.properties().find(|(key, _)| *key == "connect.name").map(|(_, name)| name);
     let name = connect_name.as_deref().map_or(node.label(), |name| name.trim_matches('"'));
     let parameter = |key: &str| {
@@ -85,6 +92,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     connect::with_logical_name(shape, name, &parameter)
 }
 
+/// The shape of one of Avro's logical types. `None` if the underlying type applies.
 /// Nanoseconds stay a long, because a table of format version 2 has only microseconds.
 fn logical(node: &Node) -> Option<Shape> {
     let (kind, unit) = match node.logical.as_ref()? {
@@ -104,6 +112,7 @@ fn logical(node: &Node) -> Option<Shape> {
     match unit {
         TimeUnit::Millis => Some(Shape::encoded(kind, Encoding::Millis)),
         TimeUnit::Micros => Some(Shape::of(kind)),
+        // The detail keeps what the long stands for.
         TimeUnit::Nanos => Some(Shape::of(Kind::Long).with_detail(Detail::Nanos(kind))),
     }
 }
@@ -122,17 +131,20 @@ pub fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum<'a>, D
 struct Input<'s, 'a> {
     schema: &'s AvroSchema,
     reader: Reader<'a>,
+    /// The number of values so far.
     values: usize,
     /// The records that enclose the next value.
     records: Vec<NodeId>,
 }
 
 impl<'a> Input<'_, 'a> {
+    /// Counts values against `MAX_VALUES`.
     fn count(&mut self, values: usize) -> Result<(), DataError> {
         self.values += values;
         if self.values > MAX_VALUES { Err(DataError::new("it has more than 2^20 values")) } else { Ok(()) }
     }
 
+    /// Reads a value of the type `id`, in the structure that `shape_of` gives that type.
     fn read(&mut self, id: NodeId) -> Result<Datum<'a>, DataError> {
         let schema = self.schema;
         let node = schema.node(id);
@@ -154,9 +166,13 @@ impl<'a> Input<'_, 'a> {
                     _ => Datum::Bytes(bytes.into()),
                 }
             }
+            // A map's keys and values alternate in one list.
             Avro::Array(item) | Avro::Map(item) => {
+                // `enter` enforces the reader's limits on nesting and size. It takes the number of fields, which is 0
+                // for an array or a map.
                 self.reader.enter(0)?;
                 let mut items = Vec::new();
+                // The items come in counted blocks, and the count 0 ends them.
                 while let count @ 1.. = self.reader.block()? {
                     for _ in 0..count {
                         if matches!(node.kind, Avro::Map(_)) {
@@ -168,6 +184,7 @@ impl<'a> Input<'_, 'a> {
                 self.reader.leave();
                 Datum::Items(items)
             }
+            // As in the shape, a record within itself is JSON text, and an empty record is a boolean for its presence.
             Avro::Record(_) if self.records.contains(&id) => Datum::Text(self.read_json(id)?.to_string().into()),
             Avro::Record(record) if record.fields.is_empty() && id != schema.root() => Datum::Boolean(true),
             Avro::Record(record) => {
@@ -185,9 +202,12 @@ impl<'a> Input<'_, 'a> {
                 let branch = self.reader.branch(branches)?;
                 let datum = self.read(branch)?;
                 let others = branches.iter().filter(|id| !is_null(schema, **id));
+                // With at most one branch besides null, the union is its value. A null needs no struct either.
                 if others.clone().nth(1).is_none() || is_null(schema, branch) {
                     return Ok(datum);
                 }
+                // Otherwise it is a struct, whose fields before the branch are null. Those after it are left out. The
+                // nulls take memory but no bytes of the payload, so they count as values.
                 self.count(branches.len())?;
                 let mut fields = vec![Datum::Null; others.take_while(|id| **id != branch).count()];
                 fields.push(datum);
@@ -196,6 +216,7 @@ impl<'a> Input<'_, 'a> {
         })
     }
 
+    /// Reads a value of the type `id` as JSON, for a record within itself.
     /// A union is its value, and bytes are base64.
     fn read_json(&mut self, id: NodeId) -> Result<Json, DataError> {
         let schema = self.schema;
@@ -225,10 +246,13 @@ impl<'a> Input<'_, 'a> {
                 self.reader.leave();
                 if is_map { Json::from_iter(entries) } else { entries.into_iter().map(|(_, value)| value).collect() }
             }
+            // Only types without children are left.
             _ => match self.read(id)? {
                 Datum::Boolean(flag) => flag.into(),
+                // The value was read as an int or a long, so the cast is exact.
                 Datum::Integer(number) => (number as i64).into(),
                 Datum::Float(number) if number.is_finite() => number.into(),
+                // JSON has no number for NaN and the infinities.
                 Datum::Float(number) => number.to_string().into(),
                 Datum::Text(text) => text.into(),
                 Datum::Bytes(bytes) => STANDARD.encode(bytes).into(),

@@ -1,4 +1,6 @@
 //! Kafka Connect's schemas as shapes, and the JSON of its converters as data.
+//!
+//! A *shape* is a declared type in the model that all formats share, and a *datum* is a value with that structure.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +18,8 @@ pub fn shape(schema: &Schema) -> Shape {
     shape_of(schema, 0, &mut Budget::default())
 }
 
+/// The shape of a schema at this depth. Beyond the `budget` of types and depth, it is the default shape, which gets no
+/// column.
 fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
     let name = schema.name.as_deref().unwrap_or_default();
     if !budget.allows(depth) {
@@ -38,7 +42,7 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
         (None, Type::Bytes) => Shape::of(Kind::Binary),
         (None, Type::Array(item)) => Shape::nested(Kind::List, [inner(item)]),
         (None, Type::Map(key, value)) => Shape::nested(Kind::Map, [inner(key), inner(value)]),
-        // The members of a union have no names in JSON.
+        // The members of a union have no names in JSON, so they become the alternatives of a shape without a type.
         (None, Type::Struct(fields)) if name == UNION => {
             Shape { alternatives: fields.iter().map(|field| inner(&field.schema).into()).collect(), ..Shape::default() }
         }
@@ -50,6 +54,7 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
     Shape { default: default_json(schema), ..shape }
 }
 
+/// The schema's default value as JSON, with the converter's default options. `None` if it has none.
 fn default_json(schema: &Schema) -> Option<String> {
     let mut json = Vec::new();
     data::json::write_payload(&mut json, Some(schema), schema.default.as_ref()?, Default::default()).ok()?;
@@ -57,7 +62,9 @@ fn default_json(schema: &Schema) -> Option<String> {
 }
 
 /// Applies Debezium's logical types, which every format carries as a name and parameters.
+/// `shape` is that of the underlying type, and is returned unchanged if the name is unknown or does not fit it.
 pub(crate) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&str) -> Option<String>) -> Shape {
+    // A format may have dropped the name's package, so the two fields must confirm it.
     let is_variable_scale = name.ends_with("VariableScaleDecimal")
         && (shape.position("scale"), shape.position("value"), shape.children.len()) == (Some(0), Some(1), 2);
     match (name.strip_prefix("io.debezium.time.").unwrap_or_default(), shape.kind) {
@@ -67,6 +74,8 @@ pub(crate) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&st
         ("MicroTimestamp", Some(Kind::Long)) => Shape::of(Kind::Timestamp),
         ("MicroTime", Some(Kind::Long)) => Shape::of(Kind::Time),
         ("ZonedTimestamp", Some(Kind::String)) => Shape::encoded(Kind::TimestampTz, Encoding::Iso),
+        // The model's times count microseconds and are numbers. So these keep their types, and a detail says what they
+        // mean.
         ("NanoTime", Some(Kind::Long)) => shape.with_detail(Detail::Nanos(Kind::Time)),
         ("NanoTimestamp", Some(Kind::Long)) => shape.with_detail(Detail::Nanos(Kind::Timestamp)),
         ("IsoDate", Some(Kind::String)) => shape.with_detail(Detail::Iso(Kind::Date)),
@@ -101,13 +110,17 @@ pub fn decode<'a>(shape: &Shape, text: &'a str) -> Result<Datum<'a>> {
     scanner.finish().map(|()| datum)
 }
 
+/// Reads one JSON value. One that does not fit the shape is no error: it stays what it is, or becomes `Datum::unfit`, a
+/// null with the reason.
 fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
+    // A decimal with a variable scale has the kind of a string, and is an object in JSON.
     let is_struct = shape.kind == Some(Kind::Struct) || shape.encoding == Encoding::VariableScale;
     Ok(match (scanner.peek(), shape.kind, &shape.children[..]) {
         (Some(b'n'), ..) => scanner.word("null").map(|()| Datum::Null)?,
         (Some(b't' | b'f'), ..) => Datum::Boolean(scanner.skip()? == "true"),
         (Some(b'"'), kind, _) => {
             let text = scanner.string()?;
+            // Bytes and the unscaled value of a decimal are base64.
             let has_bytes = kind == Some(Kind::Binary) || matches!(shape.encoding, Encoding::Unscaled(_));
             match (kind, &*text) {
                 _ if has_bytes => {
@@ -120,6 +133,8 @@ fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
             }
         }
         (Some(b'{'), ..) if is_struct => read_struct(shape, scanner)?,
+        // A map's keys and values alternate in one list. `open` and `more` consume a bracket or a comma, and return
+        // whether an item follows.
         (Some(b'{'), Some(Kind::Map), [_, value]) => {
             let mut items = Vec::new();
             let mut has_more = scanner.open(b'}')?;
@@ -146,6 +161,7 @@ fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
         }
         (Some(b'['), Some(Kind::List), element) => Datum::Items(read_array(element, scanner)?),
         (Some(b'{' | b'['), ..) => scanner.skip().map(|_| Datum::unfit("it does not have its schema's type"))?,
+        // The number stays its text, so that no digit is lost.
         _ => Datum::Number(scanner.number()?.0),
     })
 }
@@ -161,14 +177,18 @@ fn read_array<'a>(shapes: &[std::sync::Arc<Shape>], scanner: &mut Scanner<'a>) -
     Ok(items)
 }
 
+/// Reads an object into the order of the shape's fields. A missing field is null, or is left out at the end. The result
+/// is marked as incomplete if a member with a value had to be skipped.
 fn read_struct<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
     let mut fields = Vec::new();
     let mut is_complete = true;
     let mut has_more = scanner.open(b'}')?;
     while has_more {
         let name = scanner.name()?;
+        // Members usually come in the schema's order, which saves the search.
         let is_next = shape.children.get(fields.len()).is_some_and(|child| child.name == name);
         let index = if is_next { Some(fields.len()) } else { shape.position(&name) };
+        // A member that is unknown, or whose field has a value already, is skipped.
         match index.filter(|index| matches!(fields.get(*index), None | Some(Datum::Null))) {
             Some(index) => {
                 fields.resize(fields.len().max(index + 1), Datum::Null);

@@ -31,6 +31,7 @@ impl Datum<'_> {
         }
     }
 
+    /// A null in place of a value that does not fit its type, with the reason.
     pub(crate) fn unfit(cause: &'static str) -> Self {
         Datum::Incomplete(Box::new(Datum::Null), cause)
     }

@@ -11,12 +11,15 @@ use crate::scanner;
 pub const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 /// The JSON of `op` and `after`, if the text is a change event.
+/// That is an object with `op`, and with an object in `source`. A missing `after` is `null`.
 pub fn members(text: &str) -> Option<(&str, &str)> {
     let mut scanner = scanner(text);
     let mut operation = None;
     let mut after = "null";
     let mut has_source = false;
 
+    // `open` and `more` consume a bracket or a comma, and return whether a member follows. `skip` returns the text of a
+    // value.
     let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
     while has_more {
         let name = scanner.name().ok()?;
@@ -35,7 +38,9 @@ pub fn members(text: &str) -> Option<(&str, &str)> {
 
 /// The text that stands for an unchanged TOAST value, and its other forms: base64, hex, the JSON of an hstore, and the
 /// UUID in an array of UUIDs.
+/// TOAST is PostgreSQL's storage for large values, which its log omits if an update has not changed them.
 pub fn placeholder_forms(text: &str) -> [String; 5] {
+    // The UUID is the name-based one of the text: its MD5, with the bits of version 3 and of the variant.
     let mut uuid: [u8; 16] = Md5::digest(text).into();
     uuid[6] = uuid[6] & 0x0f | 0x30;
     uuid[8] = uuid[8] & 0x3f | 0x80;

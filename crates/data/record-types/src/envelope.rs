@@ -8,6 +8,7 @@ pub fn scanner(text: &str) -> Scanner<'_> {
 }
 
 /// The schema of an envelope, and all text from its payload on.
+/// `None` unless the first two members are `schema` and `payload`, in that order.
 pub fn split_envelope(text: &str) -> Option<(&str, &str)> {
     let mut scanner = scanner(text);
     let has_schema = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()? && scanner.name().ok()? == "schema";
@@ -16,6 +17,7 @@ pub fn split_envelope(text: &str) -> Option<(&str, &str)> {
 }
 
 /// The payload, if nothing but the envelope's end follows it.
+/// `rest` is the second part of what `split_envelope` returns.
 pub fn payload_of(rest: &str) -> Option<&str> {
     let mut scanner = scanner(rest);
     let payload = scanner.skip().ok()?;
@@ -33,6 +35,7 @@ pub fn key_payload(key: &[u8]) -> &[u8] {
     let in_envelope = || payload_of(split_envelope(std::str::from_utf8(key).ok()?)?.1);
     match key {
         // Ids start at 1, so a key that starts with five zeros is a number.
+        // Any other zero byte with an id is the prefix of the Schema Registry's wire format.
         [0, a, b, c, d, rest @ ..] if [*a, *b, *c, *d] != [0; 4] && !rest.is_empty() => rest,
         [b'{', ..] => in_envelope().map_or(key, str::as_bytes),
         _ => key,

@@ -1,4 +1,6 @@
 //! The shape of a JSON Schema that Connect cannot express. Each type that it leaves open is inferred from the values.
+//!
+//! A *shape* is a declared type in the model that all formats share. The default shape leaves the type open.
 
 use serde_json::Value as Json;
 
@@ -15,11 +17,14 @@ pub(crate) fn shape(text: &str) -> Shape {
 struct Mapper<'a> {
     root: &'a Json,
     /// Those that enclose the next node.
+    /// They are the values of `$ref`.
     references: Vec<&'a str>,
+    /// Limits the number of types and their depth.
     budget: Budget,
 }
 
 impl<'a> Mapper<'a> {
+    /// The shape of a node, combined with those of the schemas that its `$ref`, `allOf`, `oneOf` and `anyOf` name.
     fn shape_of(&mut self, node: &'a Json, depth: usize) -> Shape {
         if !self.budget.allows(depth) {
             return Shape::default();
@@ -27,6 +32,7 @@ impl<'a> Mapper<'a> {
         if let Some(reference) = node["$ref"].as_str() {
             let root = self.root;
             let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
+            // A reference to another document, or one within itself, leaves the type open.
             let Some(target) = target.filter(|_| !self.references.contains(&reference)) else {
                 return Shape::default();
             };
@@ -43,12 +49,15 @@ impl<'a> Mapper<'a> {
         for part in node["allOf"].as_array().into_iter().flatten().chain(choices) {
             shape = both(shape, self.shape_of(part, depth + 1));
         }
+        // The flag lets the field keep a column whose type was inferred from the values.
         Shape { is_inferred_too: true, ..shape }
     }
 
+    /// The shape that the node's own `type` declares. A list of types counts only if it has one besides `null`.
     fn own_shape(&mut self, node: &'a Json, depth: usize) -> Shape {
         let name = match &node["type"] {
             Json::Array(names) => only(names.iter().filter(|name| *name != "null")).and_then(Json::as_str),
+            // Without `type`, `properties` imply an object.
             Json::Null => node.get("properties").map(|_| "object"),
             name => name.as_str(),
         };
@@ -64,6 +73,7 @@ impl<'a> Mapper<'a> {
                 Kind::Struct,
                 properties.iter().map(|(name, property)| self.shape_of(property, depth + 1).named(name)),
             ),
+            // An object without declared members is a map if all its values have one known type.
             (Some("object"), None) if node.get("patternProperties").is_none() => {
                 match self.shape_of(&node["additionalProperties"], depth + 1) {
                     Shape { kind: None, .. } => Shape::default(),
@@ -75,11 +85,13 @@ impl<'a> Mapper<'a> {
     }
 }
 
+/// The item, if there is exactly one.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
 
 /// The shape of a value that has both shapes.
+/// Two structs combine their members. Otherwise the first shape with a type wins.
 fn both(mut first: Shape, second: Shape) -> Shape {
     match (first.kind, second.kind) {
         (None, _) => return second,

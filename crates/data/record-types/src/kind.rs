@@ -62,6 +62,7 @@ impl Kind {
 
     /// The length of a decimal in a file: the digits' bits and the sign, in whole bytes.
     pub fn decimal_bytes(precision: u8) -> usize {
+        // The largest value has `ilog2 + 1` bits, and the sign takes one more.
         (10_u128.pow(precision.into()).ilog2() + 2).div_ceil(8) as usize
     }
 

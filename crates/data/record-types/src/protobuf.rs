@@ -1,4 +1,8 @@
 //! Protobuf's messages as shapes, and its payloads as data.
+//!
+//! A *shape* is a declared type in the model that all formats share, and a *datum* is a value with that structure.
+//! `Detail::Substitute` marks a shape that only stands in for a type that the model lacks. The module `nested` adds
+//! *copies* after a message's fields: its `Struct`, `Value` and `ListValue` fields as nested columns, for older tables.
 
 mod nested;
 
@@ -13,6 +17,7 @@ use crate::{Datum, Detail, Encoding, Kind, Shape, VALUE_COLUMN, connect};
 /// A message that stands for one value.
 #[derive(Clone, Copy)]
 enum WellKnown {
+    /// A message such as `Int32Value`, whose only field is a scalar.
     Wrapper,
     Timestamp,
     Date,
@@ -42,16 +47,20 @@ fn is_json(message: &MessageDescriptor) -> bool {
     matches!(well_known(message), Some(WellKnown::Json))
 }
 
+/// The shape of a payload's message.
 pub(crate) fn shape(message: &MessageDescriptor) -> Shape {
+    // JSON text has no fields, so it gets a column of its own.
     if is_json(message) {
         let text = Shape::of(Kind::String).named(VALUE_COLUMN);
         return Shape::nested(Kind::Struct, [text].into_iter().chain(nested::shapes(message)))
             .with_detail(Detail::Substitute);
     }
+    // The top-level message is in no field, and has no enclosing messages.
     message_shape(message, None, &mut Vec::new(), &mut Budget::default())
 }
 
 /// `path` has the enclosing messages.
+/// `field` is the one that has the message as its type. Its options have a decimal's precision and scale.
 fn message_shape(
     message: &MessageDescriptor,
     field: Option<&FieldDescriptor>,
@@ -65,6 +74,7 @@ fn message_shape(
         Some(WellKnown::Decimal) => {
             let number = |key| parameter(field?, key)?.parse::<u16>().ok();
             let shape = number("scale").map(|scale| Shape::decimal(number("precision").map(u32::from), scale.into()));
+            // Each value carries its own scale. Without a declared scale, only text can hold them all.
             Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
         }
         Some(WellKnown::Wrapper) => {
@@ -92,6 +102,8 @@ fn message_shape(
     }
 }
 
+/// The shape of a field, with its name and its default. Beyond the `budget` of types and depth, it has no type, and
+/// gets no column.
 fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget: &mut Budget) -> Shape {
     let shape = match field.kind() {
         // A repeated message takes two levels.
@@ -106,6 +118,7 @@ fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budge
     Shape { default: default_json(field), ..with_identity(shape, field) }
 }
 
+/// The JSON of the value that a payload without this field has.
 /// A field with presence has no default: it is absent.
 fn default_json(field: &FieldDescriptor) -> Option<String> {
     let json = match field.kind() {
@@ -121,16 +134,19 @@ fn default_json(field: &FieldDescriptor) -> Option<String> {
     Some(json.to_owned())
 }
 
+/// Adds the field's name, and a text with its number, which identifies it after a rename.
 fn with_identity(shape: Shape, field: &FieldDescriptor) -> Shape {
     let number = format!("Field {} of {}", field.number(), field.parent_message().full_name());
     Shape { number: Some(number), ..shape.named(field.name()) }
 }
 
+/// The shape of one value of a field, even if the field is repeated.
 fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget: &mut Budget) -> Shape {
     let shape = match field.kind() {
         Proto::Bool => Shape::of(Kind::Boolean),
         Proto::Int32 | Proto::Sint32 | Proto::Sfixed32 => Shape::of(Kind::Int),
         Proto::Int64 | Proto::Sint64 | Proto::Sfixed64 | Proto::Uint32 | Proto::Fixed32 => Shape::of(Kind::Long),
+        // An unsigned 64-bit integer can exceed a long, and has up to 20 digits.
         Proto::Uint64 | Proto::Fixed64 => Shape::of(Kind::Decimal { precision: 20, scale: 0 }),
         Proto::Float => Shape::of(Kind::Float),
         Proto::Double => Shape::of(Kind::Double),
@@ -142,6 +158,7 @@ fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget
         Proto::Bytes => Shape::of(Kind::Binary),
         Proto::Message(message) => message_shape(&message, Some(field), path, budget),
     };
+    // Debezium's logical types are named in the field's options, or by the message.
     let message_name = field.kind().as_message().map(|message| message.name().to_owned());
     let name = parameter(field, "connect.name").or(message_name).unwrap_or_default();
     connect::with_logical_name(shape, &name, &|key| parameter(field, key))
@@ -170,19 +187,23 @@ pub fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'stat
 /// The message in Protobuf's JSON mapping.
 fn json_datum(message: &DynamicMessage) -> Datum<'static> {
     let Ok(mut json) = serde_json::to_value(message) else { return Datum::unfit("it has no form in JSON") };
-    // The same payload must give the same row.
+    // The same payload must give the same row, and the entries of a decoded map have no fixed order.
     json.sort_all_objects();
     Datum::Text(json.to_string().into())
 }
 
 /// `path` has the enclosing messages.
+/// The datum has the structure that `message_shape` gives the message.
 fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>) -> Datum<'static> {
     let descriptor = message.descriptor();
+    // The shape has no place for unknown fields and extensions, so a message with some is marked as incomplete.
     let is_complete = message.unknown_fields().next().is_none() && message.extensions().next().is_none();
     let well_known = well_known(&descriptor);
+    // A well-known JSON type, or a message within itself, becomes JSON text, and its fields are not converted.
     let json =
         (matches!(well_known, Some(WellKnown::Json)) || path.contains(&descriptor)).then(|| json_datum(&message));
 
+    // The copies are made first, because `field_datum` takes the values out of the message.
     let copies = if json.is_none() { nested::data(&message) } else { Vec::new() };
     path.push(descriptor.clone());
     let fields = descriptor.fields().filter(|_| json.is_none());
@@ -191,28 +212,34 @@ fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>)
     fields.extend(copies);
 
     let number = |index: usize| if let Some(Datum::Integer(number)) = fields.get(index) { *number } else { 0 };
+    // `Rounded` records that the nanoseconds were lost.
     let micros = |seconds: i128, nanos: i128| {
         let micros = seconds * 1_000_000 + nanos.div_euclid(1000);
         if nanos % 1000 == 0 { Datum::Integer(micros) } else { Datum::Rounded(micros) }
     };
     let datum = match well_known {
         _ if let Some(json) = json => json,
+        // The fields of a timestamp are seconds and nanos, those of a time of day hours, minutes, seconds and nanos,
+        // and those of a date year, month and day.
         Some(WellKnown::Timestamp) => micros(number(0), number(1)),
         Some(WellKnown::TimeOfDay) => micros(number(0) * 3600 + number(1) * 60 + number(2), number(3)),
         Some(WellKnown::Date) => {
             let days = data::time::days_of([0, 1, 2].map(|index| number(index) as i64));
             days.map_or(Datum::unfit("it is no whole date"), |days| Datum::Integer(days.into()))
         }
+        // Its fields are the unscaled value, the precision and the scale. The datum is the scale and then the value.
         Some(WellKnown::Decimal) => {
             Datum::Items(vec![Datum::Integer(number(2)), fields.into_iter().next().unwrap_or(Datum::Null)])
         }
         Some(WellKnown::Wrapper) => fields.pop().unwrap_or(Datum::Null),
+        // As in the shape, a nested message without fields is a boolean for its presence.
         _ if fields.is_empty() && !path.is_empty() => Datum::Boolean(true),
         _ => Datum::Items(fields),
     };
     if is_complete { datum } else { Datum::Incomplete(Box::new(datum), "it has fields that its schema lacks") }
 }
 
+/// Takes a field's value out of the message. An unset field is null if it has presence, and else its default.
 fn field_datum(
     message: &mut DynamicMessage,
     field: &FieldDescriptor,
@@ -229,6 +256,8 @@ fn field_datum(
     }
 }
 
+/// Converts a value of `field`. An enum becomes its name, or its number as text if the schema lacks that. A map's keys
+/// and values alternate in one list.
 fn value_datum(value: Value, field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Datum<'static> {
     match value {
         Value::Bool(flag) => Datum::Boolean(flag),
@@ -250,7 +279,7 @@ fn value_datum(value: Value, field: &FieldDescriptor, path: &mut Vec<MessageDesc
             let Proto::Message(entry) = field.kind() else { return Datum::unfit("it is no map") };
             let key_field = entry.map_entry_key_field();
             let value_field = entry.map_entry_value_field();
-            // The same payload must give the same row.
+            // The same payload must give the same row, and the entries of a decoded map have no fixed order.
             let mut entries: Vec<(MapKey, Value)> = entries.into_iter().collect();
             entries.sort_by(|(key, _), (other, _)| key.cmp(other));
             let pairs = entries.into_iter();

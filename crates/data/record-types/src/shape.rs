@@ -86,8 +86,11 @@ impl Shape {
         match (codec.schema(), codec.message()) {
             (Schema::Avro(schema), _) => (avro::shape(&schema), false),
             (_, Some(message)) => (protobuf::shape(message), false),
+            // Only JSON Schema is left. Connect's model gives it a shape if it can express it, and Connect's converter
+            // marks its own schemas with `connect.index`.
             (schema, None) => {
-                let text = schema.stored_text(false);
+                let normalize = false;
+                let text = schema.stored_text(normalize);
                 match formats::values::schema_of(codec, Default::default()) {
                     Some(mapped) => (connect::shape(&mapped), text.contains("\"connect.index\"")),
                     None => (json_schema::shape(&text), false),
@@ -118,8 +121,10 @@ impl Shape {
     }
 
     /// A decimal that Iceberg cannot hold becomes its text.
+    /// That is one with a negative scale or with too many digits. An unknown precision counts as the highest.
     pub(crate) fn decimal(precision: Option<u32>, scale: i32) -> Shape {
         let max = u32::from(Kind::MAX_PRECISION);
+        // Iceberg needs a precision of at least 1, and of at least the scale.
         let precision = precision.unwrap_or(max).max(scale.max(1).cast_unsigned());
         let kind = match u8::try_from(scale) {
             Ok(scale) if precision <= max => Kind::Decimal { precision: precision as u8, scale },
@@ -141,6 +146,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
+    /// Counts one more type, and returns whether it is within the limits on their number and their depth.
     pub(crate) fn allows(&mut self, depth: usize) -> bool {
         self.types += 1;
         self.types <= MAX_SHAPE_TYPES && depth < MAX_DEPTH

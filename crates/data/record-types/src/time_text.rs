@@ -18,6 +18,7 @@ const CYCLE_DAYS: i128 = 146_097;
 pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
     let is_infinite =
         if kind == Kind::Date { INFINITE_DAYS.contains(&count) } else { count.unsigned_abs() >= MIN_INFINITE_COUNT };
+    // Only an infinity and a negative time get their sign here. `write_date` signs a year itself.
     let mut text = String::from(if count < 0 && (is_infinite || kind == Kind::Time) { "-" } else { "" });
     if is_infinite {
         return Some(text + "infinity");
@@ -39,7 +40,10 @@ pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
     Some(text)
 }
 
+/// Appends the date that is this many days after 1970-01-01.
 fn write_date(days: i128, text: &mut String) -> Option<()> {
+    // `date_of` ends at the year 9999, so it gets the day within the 400-year cycle, and the whole cycles are added to
+    // the year.
     let [year, month, day] = data::time::date_of(days.rem_euclid(CYCLE_DAYS) as i64)?;
     let year = i128::from(year) + 400 * days.div_euclid(CYCLE_DAYS);
     let sign = match year {
@@ -50,6 +54,7 @@ fn write_date(days: i128, text: &mut String) -> Option<()> {
     write!(text, "{sign}{:04}-{month:02}-{day:02}", year.abs()).ok()
 }
 
+/// Appends `HH:MM:SS` with a fraction if there is one. The hours can exceed 23.
 fn write_clock(nanos: i128, text: &mut String) -> Option<()> {
     let seconds = nanos / SECOND_NANOS;
     let mut fraction = Vec::new();

@@ -20,13 +20,17 @@ pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
 const CAST_TYPES: [&str; 11] =
     ["INTEGER", "INT", "BIGINT", "SMALLINT", "REAL", "DOUBLE", "FLOAT", "TEXT", "VARCHAR", "CHAR", "BLOB"];
 
+/// Rejects casts to unknown types, `position(… IN …)`, and topic names that need quotes. It needs only the tokens, so
+/// it runs before SQLite sees the statement.
 pub(crate) fn check_text(text: &str) -> Result<()> {
     let tokens = tokens::of(text);
+    // `Token::is` ignores case, and takes a list of alternatives with spaces between them.
     let is = |position: usize, word: &str| tokens.get(position).is_some_and(|token| token.is(word));
 
     // For each open parenthesis, the token before it.
     let mut calls: Vec<Option<Token<'_>>> = Vec::new();
     for (position, token) in tokens.iter().enumerate() {
+        // `after` tests the token that is `distance` before this one. `is_in` tests the name of the innermost call.
         let after =
             |distance: usize, word: &str| position.checked_sub(distance).is_some_and(|earlier| is(earlier, word));
         let start = token.start;
@@ -48,9 +52,11 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
             // Here FROM names no table, and the syntax error gets its replacement later.
             _ if is_in("extract substring trim") => {}
             // SQLite would read `shop.orders` as the topic `orders`.
+            // The FROM of `IS DISTINCT FROM` names no table.
             _ if after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")) => {
                 let is_of_topic = |character: char| character.is_ascii_alphanumeric() || "_-.@".contains(character);
                 let name = text[start..].split(|character| !is_of_topic(character)).next().unwrap_or_default();
+                // `--` starts a comment.
                 let name = name.split("--").next().unwrap_or_default();
                 if name.contains(['-', '.', '@']) {
                     return Err(needs_quotes(name));
@@ -81,6 +87,7 @@ pub(crate) fn missing_table(error: &rusqlite::Error) -> Option<String> {
 pub(crate) fn missing_column(error: &rusqlite::Error) -> Option<String> {
     let message = message(error);
     let name = match message.strip_prefix("cannot join using column ") {
+        // SQLite appends a hint after the dash in both messages.
         Some(rest) => rest.split(" - ").next()?,
         None => message.strip_prefix("no such column: ")?.split(" - should this be").next()?,
     };
@@ -98,9 +105,12 @@ pub(crate) fn too_long(limits: &Limits) -> Error {
     )
 }
 
+/// The user's error for one of SQLite's. `tables` are those of the statement, whose columns a message may suggest.
 pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Table>]) -> Error {
     let message = message(error);
     let (kind, message) = match error.sqlite_error_code() {
+        // Each query has a heap limit of its own, unless the process has used SQLite before it could install those
+        // limits.
         Some(ErrorCode::OutOfMemory) if heap::is_per_query() => {
             let limit = format_size(sandbox::heap_bytes(limits));
             (ErrorKind::Memory, format!("the query needs more than its limit of {limit} of memory for computed values"))
@@ -114,12 +124,14 @@ pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Ta
         Some(ErrorCode::DiskFull | ErrorCode::CannotOpen | ErrorCode::SystemIoFailure) => {
             (ErrorKind::Unavailable, format!("cannot write a temporary file; TMPDIR names their directory: {message}"))
         }
+        // The connection's authorizer denies everything but reading.
         _ if message.starts_with("not authorized") || message.ends_with("may not be modified") => {
             (ErrorKind::Invalid, ONLY_SELECT.to_owned())
         }
         _ => match (replacement(error, &message), missing_column(error)) {
             (Some(advice), _) => (ErrorKind::Invalid, format!("{message}{}; {advice}", position(error))),
             (None, Some(name)) => {
+                // SQLite mentions a string literal if the name was in double quotes.
                 (ErrorKind::Invalid, unknown_column(&name, message.contains("string literal"), tables))
             }
             (None, None) => (ErrorKind::Invalid, message + &position(error)),
@@ -145,6 +157,7 @@ fn replacement(error: &rusqlite::Error, message: &str) -> Option<&'static str> {
     dialect::for_syntax_error(sql, offset).filter(|_| is_syntax)
 }
 
+/// `, at line L, column C` for an error that has a position in the statement, or else nothing.
 fn position(error: &rusqlite::Error) -> String {
     let rusqlite::Error::SqlInputError { sql, offset, .. } = error else { return String::new() };
     let Some(before) = usize::try_from(*offset).ok().and_then(|offset| sql.get(..offset)) else { return String::new() };
@@ -152,19 +165,24 @@ fn position(error: &rusqlite::Error) -> String {
     format!(", at line {}, column {column}", before.matches('\n').count() + 1)
 }
 
+/// The message for a column that no table has, with the likeliest cause. `is_quoted` says whether the name was in
+/// double quotes, and so may have been meant as text.
 fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> String {
     let start = format!("there is no column {written}");
     let names = || tables.iter().flat_map(|table| &table.columns).map(|column| column.name.as_str());
     let (qualifier, name) = written.rsplit_once('.').unwrap_or(("", written));
+    // In `customer.name`, SQLite takes the column `customer` for a table.
     if names().any(|name| name.eq_ignore_ascii_case(qualifier)) {
         return format!("{start}; for a nested value, write {qualifier} ->> '{name}'");
     }
+    // A table's columns come from a sample of its records, so a failed or an empty sample lacks some.
     if let Some(reason) = tables.iter().find_map(|table| table.decoding_failure.as_ref()) {
         return format!("{start}, perhaps because a value cannot be decoded: {reason}");
     }
     if let Some(empty) = tables.iter().find(|table| !table.has_values) {
         return format!("{start}; {} has no records yet, so its fields are not known", empty.name);
     }
+    // A name is not suggested for itself. That happens if only its qualifier is wrong.
     let nearest = config::nearest_of(names(), name).filter(|nearest| !nearest.eq_ignore_ascii_case(name));
     if let Some(nearest) = nearest {
         let as_text = if is_quoted { format!(", or the text '{name}', in single quotes") } else { String::new() };
@@ -179,12 +197,15 @@ fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> Stri
     format!("{start}.{lists} Text needs single quotes, and _value ->> '{name}' reads a field that the sample lacks")
 }
 
+/// The error for a table that is no topic, with the nearest topic's name if there is one.
 pub(crate) fn unknown_topic(session: &Session, name: &str) -> Error {
+    // `wait` blocks the query's thread. The list only improves the message, so a failure counts as no topics.
     let listed = session.wait(async { Ok(session.cluster.admin.list_topics().await.unwrap_or_default()) });
     let topics = listed.unwrap_or_default();
     let names = || topics.iter().map(|topic| topic.name.as_str());
     match names().find(|known| known.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
         Some(nearest) => Error::invalid(format!("there is no topic {name}; did you mean {}?", quoted(nearest))),
+        // The name may be that of another database's table function, such as `unnest`.
         None => match dialect::for_function(name).filter(|advice| advice.starts_with("json_each")) {
             Some(advice) => Error::invalid(format!("there is no topic {name}; {advice}")),
             None => Error::invalid(format!("there is no topic {name}")),

@@ -2,6 +2,8 @@
 //!
 //! The column `_key` says what a row is about. A key *fires* for as long as each step has a row with it. The position
 //! has the keys that fire, so a restart neither repeats an alert nor misses one.
+//!
+//! A *standing* query runs again after each *step* of time. Its *position* is what the caller stores to resume it.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -25,6 +27,7 @@ pub(crate) struct Alerts {
 impl Alerts {
     pub(crate) fn new(position: Option<&Position>) -> Alerts {
         let firing = position.map(|position| position.firing.clone()).unwrap_or_default();
+        // The column's real position comes with `Event::Columns`, before the first row.
         Alerts { key_column: 0, firing, current: BTreeSet::new(), has_warned: false }
     }
 
@@ -40,9 +43,10 @@ impl Alerts {
                 };
                 self.key_column = names.iter().position(|name| name == "_key").ok_or_else(missing)?;
             }
-            // The step may be a second attempt.
+            // The step may be a second attempt, so the keys of the first one are forgotten.
             Event::StepStart(_) => self.current.clear(),
             Event::Row(values) => {
+                // A null has no text, and counts as the key 0.
                 let key = values[self.key_column].text().map_or(0, |text| XxHash3_64::oneshot(text.as_bytes()));
                 if self.current.len() < MAX_FIRING_KEYS {
                     self.current.insert(key);
@@ -57,6 +61,7 @@ impl Alerts {
                 }
             }
             Event::Step(step) => {
+                // A step without a window has not run the statement, so the same keys still fire.
                 if step.window_ms.is_some() {
                     self.firing = std::mem::take(&mut self.current);
                 }

@@ -2,6 +2,8 @@
 //!
 //! `scopes.rs` walks the queries and resolves their names, `expressions.rs` finds what is known of each expression, and
 //! `usages.rs` decides what each use of one needs.
+//!
+//! A *guard* is a call that is added around an operand, and checks each of its values while the query runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +34,7 @@ pub(crate) struct Analysis {
     pub(crate) warnings: Vec<String>,
     /// The paths that are strings in the statement.
     pub(crate) paths: BTreeSet<String>,
+    /// The uses of values that can be judged only after a run, such as sorting by a nested value.
     pub(crate) late_checks: Vec<LateCheck>,
     /// The `AGE` of each `_timestamp > ago('AGE')`.
     pub(crate) ages: Vec<String>,
@@ -55,9 +58,11 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// `term` is what is known of the column's expression.
     fn of(term: &Term) -> Shape {
         Shape {
             is_computed: term.is_computed,
+            // A literal only looks like a time by its size, and a caller of `epoch_ms` has asked for the number.
             is_time_ms: term.unit == Some(Unit::Milliseconds) && term.literal.is_none() && !term.is_asked_as_number,
             is_json: term.is_json,
             path: if let Some(Sort::Nested(path)) = &term.sort { Some(path.clone()) } else { None },
@@ -68,6 +73,7 @@ impl Shape {
 /// One walk over a statement.
 pub(crate) struct Walk<'a> {
     pub(crate) found: Analysis,
+    /// The words of the statement, to which the guards' calls are added.
     pub(crate) rewriter: Rewriter,
     pub(crate) needs_rewriting: bool,
     pub(crate) topics: Vec<(&'a str, Columns)>,
@@ -87,18 +93,22 @@ pub(crate) struct Walk<'a> {
 }
 
 impl Analysis {
+    /// Walks a statement over tables with these columns, and returns its guards, errors and warnings.
     /// SQLite must have accepted the statement's syntax. Nothing is known of a table that `topics` lacks. The
     /// result is of no use if `must_stop` has returned true.
     pub(crate) fn of(text: &str, topics: &[(&str, &[Column])], must_stop: &dyn Fn() -> bool) -> Analysis {
         let arena = Bump::new();
+        // Only a SELECT has a tree. Any other statement stays unchecked.
         let Some(select) = tree::parse(&arena, text) else {
             // EXPLAIN reads no values.
             let is_incomplete = !tokens::of(text).first().is_some_and(|first| first.is("EXPLAIN"));
             return Analysis { is_incomplete, ..Analysis::default() };
         };
         let tokens = tokens::of(text);
+        // `names` has spaces between its alternatives.
         let calls = |names: &str| tokens.windows(2).any(|pair| pair[0].is(names) && pair[1].is("("));
         let quoted = tokens.iter().filter(|token| token.text.starts_with(['"', '`', '[']));
+        // A canonical text ignores case, quotes and spaces, so that a quoted name can be matched with an expression.
         let canonical = |name: &str| tree::canonical(tokens::of(&tokens::unquoted(name)).iter().map(|word| word.text));
         let mut walk = Walk {
             found: Analysis::default(),
@@ -112,11 +122,13 @@ impl Analysis {
             column_bytes: 0,
             must_stop,
         };
+        // The outermost query has no enclosing scope.
         let columns = walk.select(select, None);
 
         let mut found = walk.found;
         found.shapes = columns.iter().flat_map(|all| all.iter()).map(|column| Shape::of(&column.term)).collect();
         if walk.needs_rewriting {
+            // The rewriter has no text if it could not match the tree with the statement's words.
             found.text = walk.rewriter.text();
             found.is_incomplete |= found.text.is_none();
         }

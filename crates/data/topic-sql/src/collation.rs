@@ -40,6 +40,8 @@ impl Measure {
 /// Orders times by their instants and durations by their lengths, whatever their forms are, and other texts by their
 /// bytes. It is a total order, because it always agrees with that of the texts' [`sort_key`]s.
 pub(crate) fn compare(left: &str, right: &str) -> Ordering {
+    // The fast path: times with the same layout and without an offset sort by their bytes. A sign after the date starts
+    // an offset.
     let has_same_form = left.len() == right.len()
         && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
     if has_same_form && starts_with_date(left) && left.rfind(['+', '-']) < Some(DATE_BYTES) {
@@ -60,21 +62,26 @@ fn starts_with_date(text: &str) -> bool {
 
 /// A text's place among texts of other kinds. A measure has one text for all its forms, and an ordinary time has the
 /// usual one, so that `'2026-02'` sorts just before its first moment. The second part tells apart equal first parts.
+/// It is the original text, or `None` for a measure, so that all forms of one measure are equal.
 fn sort_key(text: &str, measure: Option<Measure>) -> (Cow<'_, str>, Option<&str>) {
+    // For a measure without a usual text: its distance from the lowest `i128`, padded to 39 digits so that it sorts as
+    // a number. The prefix puts it before (`-`) or after (`9999~`, `99~`) the ordinary texts of its kind.
     let distant = |prefix: &str, nanos: i128| format!("{prefix}{:039}", nanos.abs_diff(i128::MIN));
     let key = match measure {
+        // The keys of times have a `T` after the date, so this text needs one to sort among them.
         None if starts_with_date(text) => return (text.replacen(' ', "T", 1).into(), Some(text)),
         None => return (text.into(), Some(text)),
         Some(Measure::Instant(nanos)) => {
-            let local = jiff::civil::DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+            let epoch = jiff::civil::DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
             let seconds = i64::try_from(nanos.div_euclid(SECOND_NANOS)).ok();
-            let time = seconds.and_then(|seconds| local.checked_add(jiff::SignedDuration::from_secs(seconds)).ok());
+            let time = seconds.and_then(|seconds| epoch.checked_add(jiff::SignedDuration::from_secs(seconds)).ok());
             match time.filter(|time| time.year() >= 0) {
                 Some(time) => format!("{time}.{:09}", nanos.rem_euclid(SECOND_NANOS)),
                 None => distant(if nanos < 0 { "-i" } else { "9999~" }, nanos),
             }
         }
         Some(Measure::TimeOfDay(nanos)) => match nanos.div_euclid(SECOND_NANOS) {
+            // Below 100 hours, the hours have two digits.
             seconds @ 0..360_000 => {
                 let [hours, minutes] = [seconds / 3_600, seconds / 60 % 60];
                 format!("{hours:02}:{minutes:02}:{:02}.{:09}", seconds % 60, nanos % SECOND_NANOS)
@@ -88,9 +95,11 @@ fn sort_key(text: &str, measure: Option<Measure>) -> (Cow<'_, str>, Option<&str>
 
 /// A time whose year has a sign, because it is not between 0 and 9999.
 fn distant_instant(text: &str) -> Option<i128> {
-    let digits = text.strip_prefix(['+', '-'])?.find('-').filter(|digits| *digits >= 4)?;
-    let (year, rest) = text.split_at(1 + digits);
+    let year_digits = text.strip_prefix(['+', '-'])?.find('-').filter(|year_digits| *year_digits >= 4)?;
+    let (year, rest) = text.split_at(1 + year_digits);
     let year = i128::from(year.parse::<i32>().ok()?);
+    // The parser knows only four-digit years. So the year is moved by whole cycles into 2000 to 2399, and their length
+    // is added back.
     let cycles = (year - 2000).div_euclid(CYCLE_YEARS);
     Some(nanos_of(&format!("{}{rest}", year - cycles * CYCLE_YEARS))? + cycles * CYCLE_NANOS)
 }
@@ -117,16 +126,19 @@ fn span_nanos(text: &str) -> Option<i128> {
     Some(span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?.as_nanos())
 }
 
+/// The sign as 1 or -1, and the text without it.
 fn signed(text: &str) -> (i128, &str) {
     text.strip_prefix('-').map_or((1, text), |rest| (-1, rest))
 }
 
+/// The nanoseconds of `S[.fff]`. `None` with more than nine digits of fraction.
 fn seconds_nanos(text: &str) -> Option<i128> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let missing_digits = 9_u32.checked_sub(fraction.len().try_into().ok()?)?;
     Some(integer(whole)? * SECOND_NANOS + integer(fraction)? * 10_i128.pow(missing_digits))
 }
 
+/// Only digits count, although Rust's parser also accepts a plus sign.
 fn integer(digits: &str) -> Option<i128> {
     digits.parse::<u64>().ok().filter(|_| !digits.starts_with('+')).map(i128::from)
 }

@@ -14,7 +14,7 @@ type Id = (String, i64);
 
 #[derive(Default)]
 pub(crate) struct ColumnIds {
-    /// Ids can be compared only within a lineage.
+    /// Ids can be compared only within a lineage, which ends when the offsets of the capturing connector are reset.
     lineage: i64,
     /// It rises with each rename and drop.
     version: i64,
@@ -27,6 +27,7 @@ impl ColumnIds {
         reads::header(record, IDS_HEADER)
     }
 
+    /// The ids in the header of the latest record. Among records with one timestamp, the highest version wins.
     pub(crate) fn newest(records: &[ConsumerRecord]) -> Option<ColumnIds> {
         let all = records.iter().filter_map(|record| Some((record.timestamp_ms, Self::parse(Self::header(record)?)?)));
         all.max_by_key(|(time_ms, ids)| (*time_ms, ids.version)).map(|(_, ids)| ids)
@@ -49,15 +50,20 @@ impl ColumnIds {
     }
 
     /// The other name that the column `name` has in an event with this header, if that is known.
+    /// `name` is the column's name according to `self`. `None` also stands for the same name, or for no such column.
     pub(crate) fn other_name(&self, name: &str, header: Option<&[u8]>) -> Option<String> {
         let of_event = match header {
+            // The ids of another lineage mean nothing here. But unset ids have no lineage, and fit any.
             Some(header) => Self::parse(header).filter(|parsed| self.is_unset() || parsed.lineage == self.lineage)?,
+            // An event without the header has all its columns under their first names.
             None => ColumnIds::default(),
         };
         let id = self.ids.get(name).cloned().unwrap_or_else(|| (name.to_owned(), 0));
         let listed = of_event.ids.iter().find(|(_, other)| **other == id).map(|(field, _)| field.clone());
 
         let (first_name, number) = id;
+        // A column with the number 0 need not be listed. It then has its first name, unless the event lists that name
+        // for another column.
         let has_first_name = number == 0 && !of_event.ids.contains_key(&first_name);
         listed.or(has_first_name.then_some(first_name)).filter(|field| field != name)
     }

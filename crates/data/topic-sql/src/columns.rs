@@ -1,4 +1,8 @@
 //! The columns of a table: those that every record has, and the fields of its values.
+//!
+//! The fields and their types come from a *sample* of the topic's records. A field is in one of two *layers*: the outer
+//! one has the members of the value, and the inner one the columns of a row in a change event. A *standing* query runs
+//! again after each step of time, and stores the fields that it uses.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,6 +138,7 @@ pub struct Column {
     pub(crate) layer: Layer,
     /// What the newest schema with its field says.
     pub(crate) declared: Option<Declared>,
+    /// Why comparing its values as text may mislead, as for an enum or a UUID.
     pub(crate) quirk: Option<Arc<Quirk>>,
 }
 
@@ -174,6 +179,7 @@ impl Column {
         self.meaning().map_or_else(|| kind.to_owned(), |meaning| format!("{kind} ({meaning})"))
     }
 
+    /// The name of the collation with which SQLite compares the column's texts.
     fn collation(&self) -> &'static str {
         match self.kind {
             _ if self.is_ordered_by_time() => TIME_COLLATION,
@@ -200,15 +206,19 @@ pub(crate) fn parse_stored_field(stored: &str) -> (Layer, &str) {
 }
 
 /// The columns of a table with these fields. `part_types` are the types of the whole key and value.
+/// `text_columns` names those that the user wants to read as text. The common columns come first, then the shown
+/// fields, and then the hidden ones.
 pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_columns: &[String]) -> Vec<Column> {
     let has_fields = fields.iter().any(|field| !field.is_hidden);
     let common = COMMON.into_iter().enumerate().map(|(index, (name, kind))| {
         let kind = if matches!(index, KEY | VALUE) { part_types[index - KEY] } else { kind };
+        // `*` shows the whole value only if there are no fields to show instead.
         let is_shown = matches!(index, TIMESTAMP | KEY) || (index == VALUE && !has_fields);
         Column { kind, is_hidden: !is_shown, field: None, ..Column::of_field(Layer::Outer, name) }
     });
 
     // Which of two similar fields keeps its name must not depend on the order in the sample.
+    // So the common columns take their names first, then the outer layer, and there lower case before upper case.
     let mut unique = UniqueNames::default();
     for (name, _) in COMMON.iter() {
         unique.add(name);
@@ -238,6 +248,7 @@ pub(crate) fn declaration(columns: &[Column]) -> String {
         let collation = column.collation();
         format!("{} {}{hidden} COLLATE {collation}", quoted(&column.name), column.kind.declared())
     };
+    // SQLite ignores the name in the declaration of a virtual table.
     format!("CREATE TABLE x({})", columns.iter().map(declare).collect::<Vec<_>>().join(","))
 }
 
@@ -250,7 +261,9 @@ pub(crate) fn quoted(name: &str) -> String {
 pub(crate) struct UniqueNames(BTreeSet<String>);
 
 impl UniqueNames {
+    /// Reserves a name, and returns it with a suffix if it was taken.
     pub(crate) fn add(&mut self, name: &str) -> String {
+        // A NUL would end the statement for SQLite.
         let name = name.replace('\0', "_");
         let mut candidate = name.clone();
         let mut number = 1;

@@ -13,6 +13,8 @@ const PLAIN_KEYS: &str = "org.apache.kafka.connect.storage.StringConverter";
 const PLAIN_VALUES: &str = "org.apache.kafka.connect.json.JsonConverter";
 
 /// The keys of a connector that writes a query's rows to `topic` as plain JSON.
+/// `text` is the statement, and `schedule` has its step and its window. Optional keys are left out if they have their
+/// defaults.
 pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -> BTreeMap<String, String> {
     let mut keys = vec![
         ("connector.class", "sql-query".to_owned()),
@@ -20,14 +22,17 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         ("every.ms", schedule.every_ms.to_string()),
         ("window.ms", schedule.window_ms.to_string()),
         ("topic", topic.to_owned()),
+        // The connector then opens envelopes and converts values to their schemas' types, as an interactive query does.
         ("typed.json", "true".to_owned()),
         ("key.converter", PLAIN_KEYS.to_owned()),
         ("value.converter", PLAIN_VALUES.to_owned()),
         ("value.converter.schemas.enable", "false".to_owned()),
+        // A value that does not fit its use then fails the query, instead of counting as null.
         ("invalid.values", "fail".to_owned()),
     ];
     match schedule.from_ms {
         None => {}
+        // 0 stands for the time of the topics' first record.
         Some(0) => keys.push(("from", "earliest".to_owned())),
         Some(from_ms) => keys.push(("from", record_filter::time::format(from_ms))),
     }
@@ -50,6 +55,7 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
 /// later, and must see every record that is written once its creator has been told that it exists.
 pub fn start_at_creation(config: &mut BTreeMap<String, String>, now_ms: i64) {
     let delay_ms = config.get("delay.ms").and_then(|text| text.parse().ok()).unwrap_or(Schedule::DEFAULT_DELAY_MS);
+    // A step is due `delay.ms` after its end, so this time is in the first step that has not become due.
     config.entry("from".to_owned()).or_insert_with(|| record_filter::time::format(now_ms - delay_ms));
 }
 
@@ -94,6 +100,7 @@ impl Check {
                 return Err(Error::invalid(format!("the query reads {topic}, so it cannot write to it")));
             }
             Event::Table { topic, is_latest, .. } => {
+                // An `@latest` table has the last value of each key, whatever the window is.
                 self.windowed.extend((!is_latest).then(|| topic.clone()));
                 self.inputs.insert(topic);
             }
@@ -115,6 +122,7 @@ pub async fn check_validation(
 ) -> Result<Option<String>, Error> {
     let described = admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
     let entries: Vec<_> = described.into_values().filter_map(Result::ok).flatten().collect();
+    // A switch is one of the topic's two keys that turn on the broker's schema validation, for keys and for values.
     let is_on = |switch: &str| {
         let value = entries.iter().find(|entry| entry.name == switch).and_then(|entry| entry.value.as_deref());
         value.is_some_and(|value| SchemaOptions::is_turned_on_by(switch, value))
@@ -156,6 +164,7 @@ pub async fn create_topic(admin: &Admin, topic: &str) -> Option<String> {
 
     let created = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
     let mut errors = created.into_values().filter_map(Result::err);
+    // Another client may have created the topic since the check, which is no failure.
     let error = errors.find(|error| error.code() != Some(ErrorCode::TopicAlreadyExists))?;
     Some(format!("cannot create {topic}: {error}; create it, unless the connector may"))
 }

@@ -3,6 +3,9 @@
 //! A decimal becomes a number, a date or a time becomes text in ISO 8601, and a duration becomes text such as `9.500s`.
 //! That holds at any depth, so `->>` and `json_each` need no schema. A value that does not have the form that its schema
 //! promises, such as a masked one, stays as it is. Its column then rejects it.
+//!
+//! A `Shape` is a declared type in the model that all formats share. Its `kind` is the type, its `encoding` is how the
+//! values are written, and its `detail` is a meaning that the kind cannot express. `symbols` are a Protobuf enum's.
 
 mod rewrite;
 
@@ -34,9 +37,11 @@ pub(crate) enum Conversion {
     ScaledDecimal(ByteText),
     /// A number of days, or else of units with this many nanoseconds. Protobuf has objects for dates and times of day.
     Time(Kind, i64),
+    /// A duration as a number of microseconds.
     Microseconds,
     /// A double that may be written as an integer.
     Real,
+    /// A time as text whose final `Z` is dropped, because it has no zone.
     WithoutZone,
     /// The new name of each renamed value of a Protobuf enum.
     Symbols(BTreeMap<String, String>),
@@ -83,10 +88,13 @@ pub(crate) struct Member {
 
 impl Conversion {
     /// Resolves the shape with which values were `written` against the `newest` one of their type.
+    /// `bytes` also identifies the format: only Avro has `ByteText::Characters`.
     pub(crate) fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
         if let Some(conversion) = Conversion::of_logical_type(written, bytes) {
             return conversion;
         }
+        // The conversion of a list's element, or of a map's key (0) or value (1). If the type has changed, the part is
+        // resolved against itself.
         let part = |index: usize| {
             let written_part = &written.children[index];
             let newest_part = newest.children.get(index).filter(|_| newest.kind == written.kind);
@@ -96,8 +104,10 @@ impl Conversion {
 
         match (written.kind, newest.kind) {
             _ if bytes == ByteText::Characters && is_union(written) => Branch::between(written, newest),
+            // The JSON of such a type, as of Protobuf's `Duration`, does not have the structure of its shape.
             _ if written.detail.is_some() => Conversion::Unchanged,
             (Some(Kind::Struct), Some(Kind::Struct)) if is_plain(newest) => Members::between(written, newest, bytes),
+            // The newest type is no plain struct, so the fields are only converted to the forms of their own types.
             (Some(Kind::Struct), _) => Members::between(written, written, bytes),
             (Some(Kind::List), _) => match part(0) {
                 Conversion::Unchanged => Conversion::Unchanged,
@@ -109,7 +119,9 @@ impl Conversion {
             },
             (Some(Kind::Binary), Some(Kind::String)) if is_plain(newest) => Conversion::BytesToText(bytes),
             (Some(Kind::String), Some(Kind::Binary)) => Conversion::TextToBytes(bytes),
+            // Protobuf lets a field change between an integer and an enum.
             (Some(Kind::Int | Kind::Long), _) if !newest.symbols.is_empty() => {
+                // The order is reversed so that, of several names for one number, the first is inserted last and wins.
                 let pairs = newest.symbols.iter().rev();
                 Conversion::Retyped(pairs.map(|(number, name)| (number.to_string(), format!("\"{name}\""))).collect())
             }
@@ -118,7 +130,7 @@ impl Conversion {
                 Conversion::Retyped(pairs.map(|(number, name)| (format!("\"{name}\""), number.to_string())).collect())
             }
             (Some(Kind::String), _) if !written.symbols.is_empty() => Conversion::of_enum(written, newest),
-            // Avro's decoder always writes a fraction.
+            // Avro's decoder always writes a fraction, so only the other formats need one added.
             (Some(Kind::Float | Kind::Double), _) if bytes == ByteText::Base64 => Conversion::Real,
             (Some(Kind::Int | Kind::Long), Some(Kind::Float | Kind::Double)) => Conversion::Real,
             // A later schema has said what the number counts.
@@ -130,6 +142,7 @@ impl Conversion {
         }
     }
 
+    /// Maps each name that the newest enum lacks to the name that its number has there.
     fn of_enum(written: &Shape, newest: &Shape) -> Conversion {
         let names: BTreeSet<&str> = newest.symbols.iter().map(|(_, name)| name.as_str()).collect();
         let renamed = |(number, name): &(i32, String)| {
@@ -150,6 +163,7 @@ impl Conversion {
                 }
             }
             Conversion::Struct(members) => {
+                // The `heir` is the field that has taken over the old number.
                 for (name, heir) in &members.moved {
                     let change = format!(
                         "has given {name} a new number, and its old one to {heir}; older records have their value in \
@@ -162,11 +176,14 @@ impl Conversion {
                 }
             }
             Conversion::List(element) => element.add_surprises(found),
+            // Only a map's values can have members.
             Conversion::Map(parts) => parts[1].add_surprises(found),
             _ => {}
         }
     }
 
+    /// The conversion for a decimal, a date, a time or a duration. `None` for any other type, and for one that is text
+    /// in its final form already.
     fn of_logical_type(shape: &Shape, bytes: ByteText) -> Option<Conversion> {
         Some(match (shape.detail, shape.encoding, shape.kind?) {
             (Some(Detail::Nanos(kind)), ..) => Conversion::Time(kind, 1),
@@ -192,6 +209,7 @@ impl Conversion {
     }
 
     /// Keeps only the repeated members that a statement uses. Others would appear in each object that it selects.
+    /// A repeated member is a value under a former name, or beside the label of its union's branch.
     pub(crate) fn retain_repeated_members(&mut self, is_used: &impl Fn(&str) -> bool) {
         self.for_each_part(&mut |part| match part {
             Conversion::Struct(members) => {
@@ -214,6 +232,8 @@ impl Conversion {
         let mut changes = Vec::new();
         self.for_each_part(&mut |part| match part {
             Conversion::Struct(members) => members.defaults.clear(),
+            // The direction is reversed here: the records have the new name, and the conversion would give them the
+            // query's old one.
             Conversion::Symbols(old_names) => old_names.retain(|new, old| {
                 let keeps_old = is_used(old) && !is_used(new);
                 changes.push(if keeps_old {
@@ -257,12 +277,14 @@ impl Conversion {
         let Conversion::Union(branches) = self else { return None };
         let members = members_of(json).ok()?;
 
+        // A label is the branch's full name, and the shape has it without its namespace.
         if let [(label, _)] = &members[..]
             && let Some(branch) =
                 branches.iter().find(|branch| label.rsplit('.').next() == Some(branch.written.name.as_str()))
         {
             return Some((branch, true));
         }
+        // Without a label, the record has exactly the fields of its branch, in their order.
         let has_members = |branch: &&Branch| {
             let names = fields(&branch.written).map(|field| field.name.as_str());
             !branch.follows_map && names.eq(members.iter().map(|(name, _)| &**name))
@@ -272,6 +294,7 @@ impl Conversion {
 }
 
 impl Branch {
+    /// The conversion of an Avro union. Only its records are converted.
     fn between(written: &Shape, newest: &Shape) -> Conversion {
         let mut branches = Vec::new();
         let mut follows_map = false;
@@ -285,6 +308,8 @@ impl Branch {
                 branches.push(Branch { written: child.clone(), conversion, follows_map, lifted });
             }
         }
+        // A single record that cannot be taken for a map never has a label. So it needs nothing if its fields do not
+        // change.
         let is_same = match &branches[..] {
             [only] => !only.follows_map && matches!(only.conversion, Conversion::Unchanged),
             others => others.is_empty(),
@@ -294,6 +319,7 @@ impl Branch {
 }
 
 /// Whether a shape from Avro is that of a union with several types besides null.
+/// Such a union is a struct with one field for each branch, marked as a substitute.
 pub(crate) fn is_union(shape: &Shape) -> bool {
     shape.kind == Some(Kind::Struct) && shape.detail == Some(Detail::Substitute)
 }
@@ -307,9 +333,11 @@ pub(crate) fn branch_named<'a>(union: &'a Shape, name: &str) -> Option<&'a Shape
 pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
     let names: Vec<String> = newer.children.iter().map(|child| child.name.clone()).collect();
     for (index, child) in newer.children.iter_mut().enumerate() {
+        // `before` is the same field in `older`. The parts of a list or a map are matched by position.
         let before = match older.kind {
             Some(Kind::Struct) => {
                 let renamed = || {
+                    // A field whose name `newer` still has was not renamed.
                     older.children.iter().find(|earlier| !names.contains(&earlier.name) && is_renamed(earlier, child))
                 };
                 older.children.iter().find(|earlier| earlier.name == child.name).or_else(renamed)
@@ -329,9 +357,12 @@ pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
 }
 
 impl Members {
+    /// The conversion of a struct. Each written field is matched with a newest one, by its name or as a rename, and the
+    /// remaining newest fields get their defaults.
     fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
         let written_fields = fields_by_name(written);
         let newest_fields = fields_by_name(newest);
+        // The fields with new names. Each that turns out to be a rename is removed.
         let mut added: Vec<&Shape> =
             fields(newest).filter(|field| !written_fields.contains_key(&*field.name)).collect();
 
@@ -342,10 +373,12 @@ impl Members {
             let position = added.iter().position(|other| namesake.is_none() && is_renamed(field, other));
             let renamed = position.map(|position| added.remove(position));
 
+            // The name has stayed, and a new field has its old number. That only gets a warning.
             if let Some(heir) = added.iter().find(|other| namesake.is_some() && has_same_number(field, other)) {
                 members.moved.push((field.name.clone(), heir.name.clone()));
             }
 
+            // A field that the newest schema has dropped is resolved against itself.
             let successor = namesake.or(renamed).unwrap_or(field);
             let conversion = Conversion::between(field, successor, bytes);
             let is_free = |name: &&String| {
@@ -359,6 +392,7 @@ impl Members {
         }
 
         for field in added {
+            // A missing field is null anyway.
             let Some(default) = field.default.as_deref().filter(|json| *json != "null") else { continue };
             // Its column rejects a default that cannot be converted.
             let is_real = matches!(field.kind, Some(Kind::Float | Kind::Double));
@@ -376,6 +410,7 @@ impl Members {
 }
 
 /// The fields of a struct as its schema has them.
+/// That leaves out the copies that only older Iceberg tables use. Any other type has no fields.
 pub(crate) fn fields(shape: &Shape) -> impl Iterator<Item = &Shape> {
     let is_struct = shape.kind == Some(Kind::Struct) && shape.detail.is_none();
     shape.children.iter().map(|child| &**child).filter(move |child| is_struct && !child.is_copy)
@@ -398,6 +433,7 @@ fn has_same_number(written: &Shape, newest: &Shape) -> bool {
     written.number.is_some() && written.number == newest.number && has_same_type
 }
 
+/// The name and the JSON text of each member. Fails unless `json` is a valid object.
 fn members_of(json: &str) -> Result<Vec<(Cow<'_, str>, &str)>, String> {
     let mut members = Vec::new();
     row::members(json, &mut |name, value| members.push((name, value)))?;

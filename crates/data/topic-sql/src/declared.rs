@@ -19,15 +19,20 @@ pub(crate) struct Declared {
 
 impl Declared {
     /// `None` where the schema allows several types.
+    /// `shape` is the field's declared type, and `bytes` is how its format writes bytes in JSON.
     pub(crate) fn of(shape: &Shape, bytes: ByteText) -> Option<Declared> {
         let plain = |kind| Declared { kind, is_decimal: false, texts: None, bytes: None };
         let text = |sort| Declared { texts: Some(sort), ..plain(Type::Text) };
         let kind = match (shape.detail, shape.kind) {
+            // A substitute only stands in for a type, such as a union, whose JSON has another form.
             (Some(Detail::Substitute), _) | (None, None) => return None,
             (Some(Detail::Duration), _) => return Some(text(Sort::Duration)),
+            // These are longs or strings in the schema. A query sees them as the times that they stand for.
             (Some(Detail::Nanos(kind) | Detail::Iso(kind)), _) | (None, Some(kind)) => kind,
         };
         Some(match (kind, shape.encoding) {
+            // A decimal without a fraction is an integer. `Unscaled` also covers a decimal whose kind is a string
+            // because of its size.
             (Kind::Decimal { scale: 0, .. }, _) | (_, Encoding::Unscaled(..=0)) => plain(Type::Integer),
             (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => {
                 Declared { is_decimal: true, ..plain(Type::Real) }
@@ -35,6 +40,7 @@ impl Declared {
             (Kind::Boolean, _) => plain(Type::Boolean),
             (Kind::Int | Kind::Long, _) => plain(Type::Integer),
             (Kind::Float | Kind::Double, _) => plain(Type::Real),
+            // `None` means that the texts may have several forms.
             (Kind::Date | Kind::Timestamp | Kind::TimestampTz, _) => text(Sort::Time(None)),
             (Kind::Time, _) => text(Sort::TimeOfDay),
             (Kind::String | Kind::Uuid, _) => plain(Type::Text),

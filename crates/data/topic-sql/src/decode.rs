@@ -1,4 +1,6 @@
 //! Masks records, and decodes the keys and values that are in the Schema Registry's wire format.
+//!
+//! A *mask* hides the parts of a record that the caller must not see. A *part* is the key (0) or the value (1).
 
 use std::collections::BTreeMap;
 
@@ -25,6 +27,7 @@ pub(crate) enum Part {
     #[default]
     Raw,
     /// The JSON text of what a schema has encoded.
+    /// `Written` is that schema, with its id.
     Decoded(String, Written),
     /// It is in the wire format, and cannot be decoded for this reason.
     Undecodable(String),
@@ -64,16 +67,21 @@ impl Decoding {
         }
     }
 
+    /// Applies the topic's mask to the records, if it has one. It remembers the schemas of the changed values, because
+    /// their types still apply.
     pub(crate) fn mask(&mut self, session: &Session, records: &mut [ConsumerRecord]) -> Result<()> {
         let Some(mask) = &mut self.mask else { return Ok(()) };
         let mut originals = Vec::new();
+        // `wait` blocks the query's thread until the work is done or the query is cancelled.
         session.wait(async {
             for record in records {
                 let original = record.clone();
+                // `apply` returns whether it has changed the record.
                 if mask.apply(record).await {
                     self.mask_text = Some(mask.text());
                     originals.push(original);
                 }
+                // The mask hides all of what it cannot decode. If the registry is the cause, the query fails instead.
                 if let Some(error) = mask.decoding_errors().into_iter().find_map(failure_of_registry) {
                     return Err(error);
                 }
@@ -82,8 +90,9 @@ impl Decoding {
         })?;
 
         self.masked_schemas.clear();
+        let value_part = 1;
         for original in originals {
-            if let Part::Decoded(_, written) = self.decode(session, &original, 1)? {
+            if let Part::Decoded(_, written) = self.decode(session, &original, value_part)? {
                 self.masked_schemas.insert((original.partition.partition, original.offset), written);
             }
         }
@@ -112,6 +121,7 @@ impl Decoding {
     /// Decodes the key (0) or the value (1). Only a failure of the registry is an error.
     pub(crate) fn decode(&mut self, session: &Session, record: &ConsumerRecord, part: usize) -> Result<Part> {
         let Some(bytes) = [&record.key, &record.value][part] else { return Ok(Part::Raw) };
+        // The schema id can be in a header instead of a prefix. Of several such headers, the last counts.
         let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[part]);
         let header = header.and_then(|header| header.value.as_deref());
         if !seems_framed(bytes, header) {
@@ -119,6 +129,7 @@ impl Decoding {
         }
 
         // A `long` starts with a zero byte, and so does one binary key in 256.
+        // Such bytes may only look like the wire format, so they stay raw if they cannot be decoded.
         let is_long = header.is_none() && bytes.len() == size_of::<i64>();
         let may_be_raw = is_long || (header.is_none() && part == 0);
         let failed = |reason: &dyn ToString| if may_be_raw { Part::Raw } else { Part::Undecodable(reason.to_string()) };
@@ -126,6 +137,8 @@ impl Decoding {
             return Ok(failed(&NO_REGISTRY));
         };
 
+        // Opening finds the schema and separates the payload from its id. Only a schema that is not cached needs a
+        // request.
         let opened = match decoder.open_cached(bytes, header) {
             Ok(Lookup::Ready(payload)) => Ok(payload),
             Ok(Lookup::Missing(_)) if may_be_raw && self.failed_lookups >= MAX_FAILED_LOOKUPS => return Ok(Part::Raw),
@@ -145,6 +158,8 @@ impl Decoding {
             return Ok(failed(&error));
         }
 
+        // Other data can decode by chance: a `long`, or Protobuf with unknown fields. The result then counts only if
+        // the topic is known to use the schema, from another record or from its subjects.
         if let SchemaId::Id(id) = payload.id {
             let is_trusted = match self.trusted.get(&(part, id)) {
                 // A record that cannot be anything else shows that the topic uses the schema.
@@ -167,6 +182,7 @@ impl Decoding {
     }
 }
 
+/// The query's error if the registry is unavailable or rejects the request.
 /// Other errors are about one record. A missing reference of its schema has the code 40401 or 40402.
 fn failure_of_registry(error: &formats::Error) -> Option<Error> {
     match error {

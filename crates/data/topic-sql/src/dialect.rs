@@ -1,4 +1,6 @@
 //! The syntax of PostgreSQL and DuckDB that SQLite lacks, with its replacements.
+//!
+//! `Token::is` and `is_among` ignore case, and take a list of alternatives with spaces between them.
 
 use crate::signatures::TEXT_TYPES;
 use crate::tokens::{self, Token, is_among};
@@ -98,6 +100,7 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("any", ANY),
 ];
 
+/// Whether the tokens from `start` on are the words of a pattern, which has one word for each token.
 fn matches(tokens: &[Token<'_>], start: usize, pattern: &str) -> bool {
     pattern.split(' ').enumerate().all(|(offset, word)| {
         tokens.get(start + offset).is_some_and(|token| match word {
@@ -108,6 +111,7 @@ fn matches(tokens: &[Token<'_>], start: usize, pattern: &str) -> bool {
     })
 }
 
+/// The advice for the foreign syntax that starts at this token, if any.
 fn syntax_at(tokens: &[Token<'_>], start: usize) -> Option<&'static str> {
     SYNTAX.iter().find(|(pattern, _)| matches(tokens, start, pattern)).map(|(_, advice)| *advice)
 }
@@ -121,6 +125,7 @@ pub(crate) fn for_function(name: &str) -> Option<&'static str> {
 pub(crate) fn for_column(text: &str, offset: usize) -> Option<&'static str> {
     let tokens = tokens::of(text);
     let start = tokens.iter().position(|token| token.start == offset)?;
+    // SQLite reads a list such as `[1, 2]` as a quoted name.
     let list = tokens[start].text.strip_prefix('[');
     let is_list = list.is_some_and(|items| items.starts_with(|first: char| first.is_ascii_digit() || first == '\''));
     if is_list { Some(LIST) } else { syntax_at(&tokens, start) }
@@ -133,6 +138,8 @@ pub(crate) fn for_syntax_error(text: &str, offset: usize) -> Option<&'static str
     // SQLite may have taken the first words for a column and its alias.
     let nearby = (failed.saturating_sub(2)..=failed).rev().find_map(|start| syntax_at(&tokens, start));
 
+    // An error at FROM or FOR within a call, as in `extract(hour FROM t)`, gets the advice for that function. The
+    // search goes back to the parenthesis that is still open.
     let in_call = || {
         let mut depth = 0;
         let opening = tokens[..failed].iter().rposition(|token| {
@@ -151,10 +158,13 @@ pub(crate) fn misreadings(text: &str) -> Vec<String> {
     for (position, pair) in tokens.windows(2).enumerate() {
         let [before, token] = [pair[0], pair[1]];
         let word = token.text;
+        // In `items[0]`, SQLite takes `[0]` for a quoted alias. After a dot, a parenthesis or a comma, it is a name.
         let is_index = word.starts_with('[') && tokens::unquoted(word).parse::<i64>().is_ok();
         if is_index && before.end() == token.start && !before.is(". ( ,") {
             warnings.push(format!("{word} is only an alias here; x ->> 0 is the first item of an array"));
         }
+        // In `a ASOF JOIN b`, it takes ASOF for the alias of `a`. That is intended if the word follows AS or qualifies
+        // a column, and after FROM or JOIN it names a table.
         let is_qualifier = || tokens.windows(2).any(|other| other[0].is(word) && other[1].is("."));
         if token.is("ASOF SEMI ANTI")
             && !before.is("AS FROM JOIN")
@@ -180,12 +190,14 @@ pub(crate) fn translated(text: &str) -> String {
         } else if token.is(")") {
             calls.pop();
         } else if let Some(call) = calls.last().filter(|call| call.is("try_cast") && before.is("AS")) {
+            // `token` is the type. DOUBLE PRECISION has a second word.
             let last = tokens.get(position + 2).filter(|next| next.is("PRECISION")).unwrap_or(&token);
             let (range, replacement) = match token.is(TEXT_TYPES) || token.is("BLOB") {
-                // Such a cast never fails.
+                // Such a cast never fails, so SQLite's own CAST serves.
                 true => (call.start..call.end(), "CAST".to_owned()),
                 false => (before.start..last.end(), format!(",'{}'", token.text)),
             };
+            // Spaces keep the length, so that SQLite's error positions also hold for the user's text.
             if let Some(spaces) = range.len().checked_sub(replacement.len()) {
                 result.replace_range(range, &(replacement + &" ".repeat(spaces)));
             }
@@ -197,10 +209,13 @@ pub(crate) fn translated(text: &str) -> String {
 /// Whether a statement uses the column, and only as the whole argument of `try_cast`. The tokens are those of
 /// [`translated`] text.
 pub(crate) fn only_tries_to_cast(tokens: &[Token<'_>], column: &str) -> bool {
+    // `*` and NATURAL use the column without naming it.
     let takes_all =
         |pair: &[Token<'_>]| pair[1].is("NATURAL") || (pair[1].is("*") && pair[0].is("SELECT DISTINCT ALL , ."));
+    // After AS, the name is a new alias.
     let is_use = |at: &usize| tokens::name(tokens[*at].text).eq_ignore_ascii_case(column) && !tokens[*at - 1].is("AS");
     let is_cast = |at: usize| {
+        // The argument starts two tokens earlier if it is `TABLE.column`, and `try_cast (` is the two tokens before it.
         let start = if tokens[at - 1].is(".") { at.saturating_sub(2) } else { at };
         matches(tokens, start.saturating_sub(2), "try_cast (") && matches(tokens, at + 1, ",")
     };
@@ -210,6 +225,7 @@ pub(crate) fn only_tries_to_cast(tokens: &[Token<'_>], column: &str) -> bool {
 
 /// The name of a result's column as the user has written it. `name` may be a part of `translated`.
 pub(crate) fn written_name<'a>(name: &'a str, translated: &str, written: &'a str) -> &'a str {
+    // The two texts have the same positions, so the user's words are in the same range.
     let Some(start) = translated.find(name).filter(|_| !written.contains(name)) else { return name };
     written.get(start..start + name.len()).unwrap_or(name)
 }

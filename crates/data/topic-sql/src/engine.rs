@@ -1,4 +1,7 @@
 //! Binds a statement to its topics, and runs it.
+//!
+//! A *guard* is a call that is added around an operand, and checks each of its values. A *standing* query runs its
+//! statement again after each step of time. A *captured* table is a topic with Debezium's change events.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +31,7 @@ const UNCHECKED: &str = "the statement is too large or too unusual for its value
 pub(crate) fn check_syntax(text: &str) -> Result<()> {
     advice::check_text(text)?;
     let limits = Limits::default();
+    // `translated` rewrites `try_cast` into syntax that SQLite can parse.
     match sandbox::open(&limits).and_then(|connection| connection.prepare(&dialect::translated(text)).map(drop)) {
         // The tables and some functions are added when the query runs.
         Err(error) if !advice::message(&error).starts_with("no such ") => Err(advice::explain(&error, &limits, &[])),
@@ -35,7 +39,9 @@ pub(crate) fn check_syntax(text: &str) -> Result<()> {
     }
 }
 
+/// One statement with its SQLite connection and its tables.
 pub(crate) struct Engine {
+    /// What all parts of the query share: its options, its limits, and the channel for its events and warnings.
     session: Arc<Session>,
     connection: Connection,
     /// The statement as the user has written it, and as SQLite can parse it.
@@ -43,6 +49,7 @@ pub(crate) struct Engine {
     text: String,
     /// What runs, if the statement needs guards.
     guarded: Option<(String, Arc<Guards>)>,
+    /// What the analysis knows of each column of the result. It is empty if the columns are not known.
     shapes: Vec<Shape>,
     pub(crate) tables: Vec<Arc<Table>>,
     /// Whether binding has failed for a column that a topic without records may get later.
@@ -52,8 +59,11 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
+    /// Opens a read-only connection with the added functions. The statement has no tables before `bind`.
     pub(crate) fn new(session: &Arc<Session>, text: String) -> Result<Engine> {
         advice::check_text(&text)?;
+        // The code that reads records uses these hints: whether the statement may divide, and which words may name a
+        // field.
         session.divides.store(text.contains('/'), Relaxed);
         let words = text.split(|character: char| !character.is_alphanumeric() && character != '_');
         *session.words.lock() = words.map(str::to_ascii_lowercase).collect();
@@ -62,6 +72,8 @@ impl Engine {
             let mut connection = sandbox::open(&session.options.limits)?;
             functions::register(&connection, session)?;
             let session = session.clone();
+            // SQLite interrupts the statement if the handler returns true. `fail` keeps the error, of which SQLite
+            // would pass on nothing.
             let must_stop = move || session.check().map_err(|error| session.fail(error)).is_err();
             connection.progress_handler(CHECK_INSTRUCTIONS, Some(must_stop))?;
             Ok(connection)
@@ -81,12 +93,14 @@ impl Engine {
     }
 
     /// Opens each table that SQLite reports as missing, until it accepts the statement.
+    /// `position` is where an earlier run of a standing query has ended. A new query's has no topics.
     pub(crate) fn bind(&mut self, position: &Position) -> Result<()> {
         loop {
             let error = match self.connection.prepare(&self.text).map(|statement| check_statement(&statement)) {
                 Ok(checked) => {
                     checked?;
-                    self.analyze(!position.topics.is_empty())?;
+                    let is_resumed = !position.topics.is_empty();
+                    self.analyze(is_resumed)?;
                     return self.check_options();
                 }
                 Err(error) => error,
@@ -95,12 +109,14 @@ impl Engine {
                 let is_any_empty = self.tables.iter().any(|table| !table.has_values);
                 let lacks_column = advice::missing_column(&error).is_some();
                 self.lacks_records = is_any_empty && lacks_column;
+                // A connector without `typed.json` does not open envelopes, which may be why the column is missing.
                 if lacks_column && self.tables.iter().any(|table| table.has_closed_envelopes) {
                     return Err(Error::invalid(format!("{}; {CLOSED_ENVELOPES}", self.explain(&error))));
                 }
                 return Err(self.explain(&error));
             };
             // SQLite has read `shop.orders` as the table `orders` of a database `shop`, or `a.*` has no table `a`.
+            // Such a table is open already, so opening it again would loop forever.
             if self.tables.iter().any(|table| table.name == name) {
                 return Err(if name.contains('.') { advice::needs_quotes(&name) } else { self.explain(&error) });
             }
@@ -108,6 +124,7 @@ impl Engine {
                 return Err(Error::invalid(format!("a query can read at most {MAX_TABLES} topics")));
             }
 
+            // The fields that an earlier run has used stay columns, even if the sample of records lacks them.
             let known_fields = position.topics.get(&name).map_or(&[][..], |topic| &topic.fields);
             let mut table = Table::open(&self.session, &name, known_fields)?;
             self.leave_types_to_try_cast(&mut table);
@@ -137,6 +154,7 @@ impl Engine {
         let lower_case = self.text.to_ascii_lowercase();
         let wanted = name.to_ascii_lowercase();
         let spellings = lower_case.match_indices(&wanted).map(|(at, _)| &self.text[at..][..name.len()]);
+        // The other spelling is a mistake only if it names a topic too.
         for other in std::collections::BTreeSet::from_iter(spellings).into_iter().filter(|spelling| spelling != name) {
             let topic = other.strip_suffix(LATEST_SUFFIX).unwrap_or(other);
             if matches!(Topic::find(&self.session, topic), Ok(Some(_))) {
@@ -147,12 +165,15 @@ impl Engine {
     }
 
     /// Reports what the syntax tree shows, and adds the guards.
+    /// `is_resumed` says whether a standing query continues from an earlier run.
     fn analyze(&mut self, is_resumed: bool) -> Result<()> {
         let session = &self.session;
         let topics: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
         let mut analysis = Analysis::of(&self.text, &topics, &|| session.check().is_err());
+        // An analysis that was stopped is of no use, so the query fails with the reason here.
         session.check()?;
         let names = tokens::names(&self.text);
+        // SQLite ignores case, so it may read another field than the one that has exactly the statement's name.
         analysis.errors.extend(self.tables.iter().filter_map(|table| table.misread_field(&names)));
 
         let options = &session.options;
@@ -165,9 +186,11 @@ impl Engine {
         for warning in warnings {
             session.warn(warning)?;
         }
+        // The JSON operators record what they find at these paths. The late checks judge that after each run.
         *session.paths.lock() = Paths::new(analysis.paths, analysis.late_checks);
         self.shapes = analysis.shapes;
 
+        // A tolerant query takes null for an invalid value, with a warning, instead of failing.
         let is_tolerant = options.is_tolerant();
         let mut is_incomplete = analysis.is_incomplete;
         if let Some(text) = analysis.text {
@@ -177,6 +200,7 @@ impl Engine {
             if self.connection.prepare(&text).is_ok() {
                 self.guarded = Some((text, guards));
             } else {
+                // If a limit or a cancellation has failed the preparation, that is the error.
                 session.take_failure().map_or(Ok(()), Err)?;
                 is_incomplete = true;
             }
@@ -188,6 +212,7 @@ impl Engine {
         }
     }
 
+    /// Warns of options that have no effect, or another one than the user may expect.
     /// An option without effect would be a silent mistake.
     fn check_options(&self) -> Result<()> {
         let options = &self.session.options;
@@ -200,6 +225,7 @@ impl Engine {
 
         for table in &self.tables {
             let name = &table.name;
+            // A filter runs on the record's own JSON, before a value is converted to the type that it stands for.
             let mut converted = table.columns.iter().filter(|column| table.is_captured && column.meaning().is_some());
             let paths = options.filter.paths();
             let is_filtered = |field: &str| paths.iter().any(|path| path.source().rsplit('.').next() == Some(field));
@@ -211,6 +237,8 @@ impl Engine {
                 ))?;
             }
 
+            // An `@latest` table has the last value of each key. It ignores the start, and cannot restore what was
+            // compacted before the end.
             if table.is_latest() && options.from.is_some() {
                 self.session.warn(format!("{name} has all keys, also those whose last record is before the start"))?;
             }
@@ -218,11 +246,13 @@ impl Engine {
                 self.session.warn(format!("{name} lacks the earlier values that compaction has removed"))?;
             }
 
+            // A compacted topic in a join is probably a lookup table, which a time range would leave incomplete.
             let has_range = self.is_standing || options.from.is_some() || options.to.is_some();
             if has_range && self.tables.len() > 1 && !table.is_latest() && table.topic.is_compacted(&self.session)? {
                 let latest = quoted(&format!("{name}{LATEST_SUFFIX}"));
                 self.session.warn(format!("{name} has only the keys in the time range; {latest} has all"))?;
             }
+            // `held_back` has the partitions whose last stable offset is below their high watermark.
             if !table.topic.held_back.is_empty() && !self.is_standing {
                 self.session
                     .warn(format!("{name} has an open transaction, and is read only up to its first record"))?;
@@ -231,6 +261,8 @@ impl Engine {
         Ok(())
     }
 
+    /// The user's error for one of SQLite's. SQLite passes on only the text of a callback's error, so a failure that a
+    /// guard or the session has kept comes first.
     fn explain(&self, error: &rusqlite::Error) -> Error {
         if let Some(report) = self.guarded.as_ref().and_then(|(_, guards)| guards.take_failure()) {
             return Error::invalid(self.with_record(report));
@@ -242,12 +274,14 @@ impl Engine {
 
     /// A guard's message, with the position of a record that has its value.
     fn with_record(&self, report: Report) -> String {
+        // A place is an expression over one table. Its search is a query for a record that has the value there.
         let search = |place: &Place| {
             let table = self.tables.iter().find(|table| table.name == place.table)?;
             let text = place.search(&table.scanned_bounds());
             let position = |row: &rusqlite::Row<'_>| Ok((row.get::<_, i32>(0)?, row.get::<_, i64>(1)?));
             let found = self.connection.query_row(&text, &[(":value", &report.value)], position);
             // The message is right without a record, so it does not matter why a search fails.
+            // The failure is taken so that it is not blamed for a later error.
             self.session.take_failure();
             let (partition, offset) = found.ok()?;
             Some(format!(". Such a value is at offset {offset} of {}-{partition}", table.topic.name))
@@ -257,6 +291,8 @@ impl Engine {
     }
 
     /// Reports what the values of a run have shown.
+    /// Those are the JSON paths that no record had, changed schemas, misleading uses of values, and the guards'
+    /// warnings.
     fn report_values(&self) -> Result<()> {
         let session = &self.session;
         let (missing, objections) = {
@@ -268,6 +304,7 @@ impl Engine {
                 (true, false) => session.warn(warning)?,
                 // A later record may have the path.
                 (true, true) => session.warn_of_wait(warning)?,
+                // The path exists, which ends an earlier report of a wait for it.
                 (false, _) => session.resolve(warning)?,
             }
         }
@@ -295,6 +332,8 @@ impl Engine {
         let mut unique = UniqueNames::default();
         let written = |name| dialect::written_name(name, &self.text, &self.written);
         let names = statement.column_names().map(|name| unique.add(written(name))).collect();
+        // SQLite has no booleans and no JSON, but it reports the declared type of a column that comes unchanged from a
+        // table.
         let declared = |column: rusqlite::Column<'_>| {
             [Type::Boolean, Type::Json].into_iter().find(|kind| column.decl_type() == Some(kind.declared()))
         };
@@ -311,6 +350,7 @@ impl Engine {
     }
 }
 
+/// Rejects a statement that writes or returns no rows, and any parameter but the bounds of the window.
 fn check_statement(statement: &Statement<'_>) -> Result<()> {
     if !statement.readonly() || statement.column_count() == 0 {
         return Err(Error::invalid(advice::ONLY_SELECT));
@@ -337,6 +377,7 @@ impl Prepared<'_> {
     pub(crate) fn run(&mut self, window_ms: Range<i64>) -> Result<u64> {
         let engine = self.engine;
         let session = &engine.session;
+        // This resets the run's deadline and counts, and frees what the previous run has indexed.
         session.start_run();
         engine.tables.iter().try_for_each(|table| table.start_run(engine.is_standing))?;
         for index in 1..=self.statement.parameter_count() {
@@ -354,6 +395,7 @@ impl Prepared<'_> {
             if bytes as u64 > sandbox::max_value_bytes(&session.options.limits) {
                 return Err(advice::too_long(&session.options.limits));
             }
+            // SQLite turns an integer that overflows into a double, which gets a warning.
             cells.iter().filter_map(|cell| cell.as_f64().ok()).try_for_each(|real| session.check_magnitude(real))?;
 
             let columns = cells.into_iter().zip(&self.kinds).zip(&self.shapes);
@@ -364,6 +406,7 @@ impl Prepared<'_> {
 
         engine.report_values()?;
         engine.tables.iter().try_for_each(|table| table.report_skipped())?;
+        // A time range applies to every table, so it can empty the one in which a join looks values up.
         if engine.tables.len() > 1 && !engine.is_standing {
             engine.tables.iter().try_for_each(|table| table.warn_if_left_out())?;
         }
@@ -371,16 +414,20 @@ impl Prepared<'_> {
     }
 }
 
+/// Turns a cell into the value that the caller gets, with the booleans and the JSON that SQLite has only as integers
+/// and text. `kind` is the column's declared type, if it is one of those two.
 /// The digits of a computed number beyond the 15th are only the error of arithmetic with doubles.
 fn result(session: &Session, value: ValueRef<'_>, kind: Option<Type>, shape: &Shape) -> Value {
+    // A connector without `typed.json` must keep the types that it has always written.
     let restores_types = !session.options.has_untyped_json;
+    // A 1 or a 0 from a JSON path is a boolean if the path has had booleans and no numbers so far.
     let is_nested_boolean = || shape.path.as_ref().is_some_and(|path| session.paths.lock().is_boolean(path));
     let is_structure =
         |text: &str| text.starts_with(['{', '[']) && serde_json::from_str::<serde_json::Value>(text).is_ok();
     match (Value::of_sql(value), kind) {
         (Value::Real(real), _) if shape.is_computed => Value::Real(functions::without_noise(real)),
         (Value::Integer(integer @ (0 | 1)), Some(Type::Boolean)) => Value::Boolean(integer == 1),
-        // A UNION has the declared types of its first part only.
+        // A UNION has the declared types of its first part only, so the text is checked too.
         (Value::Text(text), Some(Type::Json)) if is_structure(&text) => Value::Json(text),
         (Value::Text(text), _) if restores_types && shape.is_json => Value::of_json_text(text),
         (Value::Integer(integer @ (0 | 1)), _) if restores_types && is_nested_boolean() => Value::Boolean(integer == 1),

@@ -92,6 +92,7 @@ impl Error {
             (Some(ErrorCode::OffsetOutOfRange), _) => {
                 Error::new(ErrorKind::Deleted, format!("records of {source} were deleted before the query read them"))
             }
+            // A request that fails for good, as after a failed authentication, would not succeed later either.
             (_, AdminError::Request(cause)) if !cause.is_retriable() => {
                 Error::new(ErrorKind::Denied, format!("cannot read {source}: {error}"))
             }

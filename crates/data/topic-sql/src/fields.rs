@@ -1,6 +1,10 @@
 //! Finds the fields of a value. It opens Connect's envelope, and then Debezium's change event.
 //!
 //! The members of both stay fields too, so `total`, `after ->> 'total'` and `payload ->> 'after.total'` are one value.
+//!
+//! A *captured* table is a topic with change events. Their `op` is `c` (create), `r` (snapshot read), `u` (update),
+//! `d` (delete) or `t` (truncate). A `Conversion` rewrites a value into the form of its type in the newest schema. The
+//! *placeholder* is what Debezium writes for a large value that an update has not changed.
 
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
@@ -85,6 +89,8 @@ pub(crate) struct Opened<'a> {
 }
 
 impl<'a> Opened<'a> {
+    /// `text` is the value's JSON, and `written` its registered schema if it has one. `schemas` caches the topic's
+    /// schemas.
     /// The search for a change event costs a scan of the value, so it needs `is_captured`.
     #[inline]
     pub(crate) fn new(text: &'a str, written: Option<&Written>, schemas: &Mutex<Schemas>, is_captured: bool) -> Self {
@@ -103,6 +109,7 @@ impl<'a> Opened<'a> {
         if is_captured {
             let is_change = |(operation, after): &(&str, &str)| {
                 let is_known = matches!(operation.trim_matches('"'), "c" | "r" | "u" | "d" | "t");
+                // The row in `after` must be an object or `null`.
                 is_known && after.starts_with(['{', 'n'])
             };
             opened.change = debezium::members(opened.json).filter(is_change);
@@ -122,7 +129,7 @@ impl<'a> Opened<'a> {
             return operation == "\"d\"";
         }
         let mut is_marked = false;
-        // A scan reports a value that is not valid.
+        // A scan reports a value that is not valid, so the error is ignored here.
         let _ =
             row::members(self.json, &mut |name, json| is_marked |= name == DELETED && json.trim_matches('"') == "true");
         is_marked || self.json == "null"
@@ -133,11 +140,14 @@ impl<'a> Opened<'a> {
         if self.change.is_none_or(|(_, after)| after == "null") {
             return false;
         }
-        // Protobuf leaves out the fields that are null.
+        // Protobuf leaves out the fields that are null, so the schema is consulted before the JSON.
         let shape = self.schema.as_ref().and_then(|schema| row_shape(&schema.shape));
         let mut is_present = shape.is_some_and(|shape| conversion::fields(shape).any(|field| field.name == name));
         if !is_present {
-            let _ = self.for_each_field(false, |field| is_present |= field.place.name == name && !field.is_default);
+            let needs_outer = false;
+            // A default comes from the newest schema, and not from the event. A scan reports a value that is not valid.
+            let _ =
+                self.for_each_field(needs_outer, |field| is_present |= field.place.name == name && !field.is_default);
         }
         !is_present
     }
@@ -171,6 +181,7 @@ impl<'a> Opened<'a> {
     #[inline]
     pub(crate) fn for_each_field(&self, needs_outer: bool, mut take: impl FnMut(Field<'_>)) -> Result<(), String> {
         let conversion = self.schema.as_ref().map_or(&Conversion::Unchanged, |schema| &schema.conversion);
+        // `*` shows the row of a change event (`true`), and the outer members only of a value that is no change event.
         if let Some((_, after)) = self.change.filter(|(_, after)| *after != "null") {
             for_each_member(after, member(conversion, AFTER), |_| Layer::Inner, true, &mut take)?;
         }
@@ -193,10 +204,12 @@ impl<'a> Opened<'a> {
 }
 
 /// Whether the JSON is Debezium's placeholder for a value of any type.
+/// In an array, it is the only item.
 #[inline]
 pub(crate) fn is_placeholder(json: &str) -> bool {
     let bare = json.trim_matches(['[', ']', '"']);
     // An hstore has it as a key and a value.
+    // The limit on the length spares long values the search.
     let is_pair = json.len() < 4 * debezium::PLACEHOLDER.len() && json.matches(debezium::PLACEHOLDER).count() == 2;
     is_pair || PLACEHOLDERS.iter().any(|form| bare == form)
 }
@@ -207,16 +220,20 @@ pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>,
         for field in conversion::fields(shape) {
             let member = conversion.members().and_then(|members| members.get(&field.name));
             let new_name = member.and_then(|member| member.new_name.as_deref());
+            // `*` shows a renamed field only under its new name.
             let is_shown = is_shown && new_name.is_none();
             take(Place { layer: layer(&field.name), name: &field.name, is_shown }, field);
         }
     };
+
     let row = row_shape(&schema.shape);
     if let Some(row) = row {
+        // `*` shows the row of a change event (`true`), and the outer members only of a value that is no change event.
         take_all(row, member(&schema.conversion, AFTER), |_| Layer::Inner, true);
     }
     let layer = if schema.has_envelope { layer_in_payload } else { |_: &str| Layer::Outer };
     take_all(&schema.shape, &schema.conversion, layer, row.is_none());
+    // The fields of a top-level union's records are hidden (`false`).
     if let Conversion::Union(branches) = &schema.conversion {
         for branch in branches {
             take_all(&branch.written, &branch.conversion, layer, false);
@@ -237,10 +254,13 @@ pub(crate) fn row_shape(shape: &Shape) -> Option<&Shape> {
     field(AFTER, Kind::Struct)
 }
 
+/// The layer of a payload's member. One that is named like a member of the envelope goes to the inner layer, so that
+/// both stay fields.
 fn layer_in_payload(name: &str) -> Layer {
     if [SCHEMA, PAYLOAD].contains(&name) { Layer::Inner } else { Layer::Outer }
 }
 
+/// The conversion of one member of a struct.
 fn member<'a>(conversion: &'a Conversion, name: &str) -> &'a Conversion {
     let member = conversion.members().and_then(|members| members.get(name));
     member.map_or(&Conversion::Unchanged, |member| &member.conversion)
@@ -252,6 +272,8 @@ fn schema_json(envelope_start: &str) -> &str {
     after_name.rsplit_once(',').map_or("null", |(schema, _)| schema.trim_ascii())
 }
 
+/// Passes each member of an object to `take`, also if it is a record of an Avro union. Such a record is *labelled* if
+/// it is `{"NAME": RECORD}`. `layer` gives the layer for a name, and `is_shown` says whether `*` has the members.
 #[inline]
 fn for_each_member(
     json: &str,
@@ -268,6 +290,7 @@ fn for_each_member(
     }
 
     // The record's fields are columns too, as they are for a branch that needs no label.
+    // They are hidden (`false`), and `*` shows the label. The callback cannot fail, so `read` keeps the error.
     let mut read = Ok(());
     row::members(json, &mut |label, record| {
         let mut take_inner = |field: Field<'_>| take(Field { is_former: true, ..field });
@@ -279,6 +302,7 @@ fn for_each_member(
     read
 }
 
+/// Passes each member of a record to `take`, with the defaults and the other names that the newest schema adds.
 #[inline]
 fn for_each_of_record(
     json: &str,
@@ -305,6 +329,7 @@ fn for_each_of_record(
         let member = members.get(&name);
         let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
         let new_name = member.and_then(|member| member.new_name.as_deref());
+        // The flags are `is_shown` and `is_former`. `*` shows a renamed field only under its newest name.
         take_named(&name, json, conversion, is_shown && new_name.is_none(), false);
         if let Some(new_name) = new_name {
             take_named(new_name, json, conversion, is_shown, false);

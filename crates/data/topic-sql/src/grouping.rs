@@ -1,4 +1,7 @@
 //! Finds a column that is neither grouped nor aggregated. SQLite takes its value from any row of the group.
+//!
+//! Expressions are compared by their *canonical* texts, which ignore case, quotes, spaces and qualifiers. A *hidden*
+//! field is a column that `*` leaves out, so the user may not know of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +20,15 @@ pub(crate) fn objection<'a>(
     scope: &Scope<'_>,
 ) -> Option<String> {
     let selected = selected(results);
+    // `selected` leaves out `*` and `TABLE.*`.
     let has_star = selected.len() < results.len();
 
     let mut search = Search::of_groups(&selected, group_by, scope);
     for (expression, _) in &selected {
         search.visit(expression);
     }
+    // From here on, `search.column` is for the other clauses. The result's expressions count as grouped there, because
+    // they have been judged.
     let selected_column = search.column.take();
     search.groups.extend(selected.iter().map(|(expression, _)| tree::canonical_of(expression)));
     for window in windows {
@@ -34,13 +40,16 @@ pub(crate) fn objection<'a>(
         search.visit(expression);
     }
 
+    // The query does not group its rows.
     if group_by.is_none() && search.aggregates == 0 {
         return None;
     }
     let name = match (search.extremes.len(), has_star) {
         // With one `min` or `max`, SQLite takes the other columns of the result from the row that has that value.
+        // So only a column in the other clauses gets the warning.
         (1, true) => return None,
         (1, false) => search.column?,
+        // What `*` has is not searched. A topic's surely includes ungrouped columns, and a subquery's may not.
         (_, true) => scope.reads_topic().then(|| "a column of *".to_owned())?,
         (_, false) => selected_column.or(search.column)?,
     };
@@ -90,6 +99,7 @@ pub(crate) fn hidden_alias<'a>(
     scope: &Scope<'_>,
 ) -> Option<String> {
     let mut search = Search::new(scope);
+    // The alias of each result that contains an aggregate, with its canonical text.
     let mut aliases = Vec::new();
     for result in results {
         let ResultColumn::Expr(expression, alias) = result else { continue };
@@ -100,6 +110,7 @@ pub(crate) fn hidden_alias<'a>(
         }
     }
 
+    // Only the columns in `uses` matter, so those of the result are forgotten.
     search.unqualified.clear();
     for group in group_by.unwrap_or_default().iter() {
         search.add_group(group);
@@ -123,23 +134,28 @@ pub(crate) fn hidden_alias<'a>(
 }
 
 /// The number of the result's column that a term of GROUP BY means, if SQLite would take a hidden field of that name.
+/// It is `None` if the term needs no replacement by that number.
 pub(crate) fn shadowed_alias(results: &[ResultColumn<'_>], group: &Expr<'_>, scope: &Scope<'_>) -> Option<usize> {
     let Expr::Id(name) = group else { return None };
     let name = tokens::name(name.0);
+    // The name must be that of a column, and only of a hidden one.
     if scope.has_own_column(&name) || scope.column(None, &name).is_none() {
         return None;
     }
     for (position, result) in results.iter().enumerate() {
+        // After `*`, the numbers of the result's columns are not known.
         let ResultColumn::Expr(expression, alias) = result else { return None };
         if alias.as_ref().is_some_and(|alias| alias_name(alias) == name) {
             let mut search = Search::new(scope);
             search.visit(expression);
+            // GROUP BY cannot name an aggregate, and its numbers start at 1.
             return (search.aggregates == 0).then_some(position + 1);
         }
     }
     None
 }
 
+/// A walk over expressions that collects their aggregates, and the columns outside of both aggregates and groups.
 struct Search<'a> {
     scope: &'a Scope<'a>,
     /// The canonical texts of the grouped expressions.
@@ -168,6 +184,8 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// A search that knows the terms of GROUP BY. A term that is an alias or a number also groups that expression of
+    /// the result.
     fn of_groups(selected: &[Selected<'_>], group_by: Option<&[Expr<'_>]>, scope: &'a Scope<'a>) -> Search<'a> {
         let mut search = Search::new(scope);
         for group in group_by.unwrap_or_default() {
@@ -183,6 +201,7 @@ impl<'a> Search<'a> {
         search
     }
 
+    /// Notes a grouped expression. What is within its parentheses or before its COLLATE is grouped too.
     fn add_group(&mut self, group: &Expr<'_>) {
         self.groups.insert(tree::canonical_of(group));
         match group {
@@ -197,6 +216,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether it is a column that has only the name of a grouped one.
+    /// That is `b.id` with `GROUP BY a.id`, whose canonical texts are equal.
     fn is_of_other_table(&self, expression: &Expr<'_>) -> bool {
         let Expr::Qualified(table, name) = expression else { return false };
         let grouped = self.qualifiers.get(&tokens::name(name.0));
@@ -212,6 +232,8 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Records the aggregates and the ungrouped columns of an expression. It does not descend into an aggregate or a
+    /// grouped expression.
     fn visit(&mut self, expression: &Expr<'_>) {
         if let Some(name) = aggregate_name(expression) {
             self.aggregates += 1;
@@ -236,6 +258,7 @@ impl<'a> Search<'a> {
             _ => return tree::operands(expression).into_iter().for_each(|operand| self.visit(operand)),
         };
         let column = self.scope.column(qualifier.as_deref(), &tokens::name(name));
+        // A constant column, as from a subquery, has the same value in every row.
         if column.is_some_and(|term| !term.is_constant) {
             self.column.get_or_insert_with(|| tree::written(expression));
             self.unqualified.extend(qualifier.is_none().then(|| tokens::name(name)));
@@ -251,6 +274,7 @@ fn aggregate_name(expression: &Expr<'_>) -> Option<String> {
         _ => return None,
     };
     let name = tokens::name(name.0);
+    // With OVER, a function aggregates a window. With several arguments, `min` and `max` only compare those.
     let has_window = matches!(tail, Some(FunctionTail { over_clause: Some(_), .. }));
     let is_scalar = is_among(&name, "min max") && count > 1;
     (signatures::is_aggregate(&name) && !has_window && !is_scalar).then_some(name)

@@ -76,6 +76,7 @@ impl Drop for Reservation {
     }
 }
 
+/// Puts the counting functions in place of SQLite's allocator.
 /// `None` if SQLite is initialized already.
 fn wrap() -> Option<()> {
     // SAFETY: the struct has only optional functions and a raw pointer, for which zero is valid.
@@ -96,14 +97,18 @@ fn wrap() -> Option<()> {
     (code == ffi::SQLITE_OK).then_some(())
 }
 
+/// Whether this thread may allocate that much more. Shrinking a block is always allowed, even beyond the limit.
 fn is_within_limit(more_bytes: c_int) -> bool {
     more_bytes <= 0 || USED_BYTES.get().saturating_add(more_bytes.into()) <= LIMIT_BYTES.get()
 }
 
+/// Adds to this thread's usage. The bytes are negative for what is freed.
 fn count(bytes: c_int) {
     USED_BYTES.set(USED_BYTES.get().saturating_add(bytes.into()));
 }
 
+/// SQLite's `xMalloc`. Beyond the thread's limit it returns null, which SQLite reports as out of memory. It counts the
+/// block's real size, which is also what `free` subtracts.
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     let Some(default) = DEFAULT.get().filter(|_| is_within_limit(bytes)) else { return null_mut() };
     // SAFETY: the size is SQLite's, and only a block that exists is measured.
@@ -116,6 +121,7 @@ unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     }
 }
 
+/// SQLite's `xRealloc`. Only the growth must fit the thread's limit.
 unsafe extern "C" fn resize(block: *mut c_void, bytes: c_int) -> *mut c_void {
     let Some(default) = DEFAULT.get() else { return null_mut() };
     // SAFETY: SQLite passes a live block of the default allocator. It stays valid if the result is null.

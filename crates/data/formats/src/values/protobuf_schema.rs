@@ -24,6 +24,7 @@ pub(super) const SOURCE_TYPE: &str = "__debezium.source.column.type";
 /// Starts the name of a struct that has one optional field for each member of a oneof.
 pub(super) const UNION: &str = "io.confluent.connect.protobuf.Union.";
 
+/// The text of the `.proto` file for a schema. Its fields keep the numbers that they have in `earlier`.
 /// `earlier` is the message in the subject's versions, from the newest.
 pub(super) fn text(schema: &Schema, options: Options, earlier: &[MessageDescriptor]) -> Result<String> {
     let mut mapper = Mapper { options, imports: BTreeSet::new(), unnamed: 0 };
@@ -38,6 +39,7 @@ pub(super) fn text(schema: &Schema, options: Options, earlier: &[MessageDescript
                 "Protobuf needs a struct around an array or a map; the transform HoistField adds one",
             ));
         }
+        // A payload must be a message, so a scalar gets the definition of its well-known wrapper, such as `Int32Value`.
         kind => {
             let (scalar, wrapper) = scalar(kind);
             ("google.protobuf".to_owned(), format!("message {wrapper}Value {{ {scalar} value = 1; }}"))
@@ -61,18 +63,21 @@ fn scalar(kind: &Type) -> (&'static str, &'static str) {
     }
 }
 
+/// The name of the oneof that a struct stands for. `None` for any other schema.
 pub(super) fn oneof_name(schema: &Schema) -> Option<&str> {
     schema.name.as_deref()?.strip_prefix(UNION)?.rsplit('.').next()
 }
 
-/// As [`scrub`], and a name may not start with an underscore.
+/// Replaces the characters that a name may not contain, as Confluent does. A leading underscore gets an `x` before it.
 pub(super) fn scrub_name(name: &str) -> String {
     format!("{}{}", if name.starts_with('_') { "x" } else { "" }, scrub(name))
 }
 
+/// Writes the messages of one file, and collects the imports that they need.
 struct Mapper {
     options: Options,
     imports: BTreeSet<&'static str>,
+    /// The number of types without a name so far. They are called `ConnectDefault1`, `ConnectDefault2` and so on.
     unnamed: usize,
 }
 
@@ -80,44 +85,55 @@ struct Mapper {
 struct Scope<'a> {
     /// Its fields, with the members of oneofs.
     members: Vec<&'a Field>,
+    /// Assigns the field numbers, so that within a subject no number passes to another field.
     numbers: Numbers<'a>,
     /// The types that it defines for its fields, each with its name and its text.
     nested: Vec<(String, Schema, String)>,
 }
 
+/// The number that the field had in the Protobuf message from which it was read, if any.
 fn tag(field: &Field) -> Option<u32> {
     field.schema.parameter(TAG)?.parse().ok()
 }
 
+/// The name and the number of each value of an enum. Another type has none.
 fn symbols(schema: &Schema) -> impl Iterator<Item = (&str, &str)> {
     schema.parameters.iter().filter_map(|(key, number)| Some((key.strip_prefix(ENUM)?.strip_prefix('.')?, &**number)))
 }
 
 impl Mapper {
+    /// The definition of a message with its nested types. `earlier` is the message in the subject's versions.
     fn message(&mut self, name: &str, fields: &[Field], earlier: &[MessageDescriptor]) -> Result<String> {
+        // The members of a oneof share the numbers of the enclosing message.
         let members = fields.iter().flat_map(|field| {
             if oneof_name(&field.schema).is_some() { field.schema.fields() } else { std::slice::from_ref(field) }
         });
         let numbers = Numbers::new(earlier, members.clone().filter_map(tag).collect());
         let mut body = String::new();
         let mut scope = Scope { members: members.collect(), numbers, nested: Vec::new() };
+
         for field in fields {
             let Some(oneof) = oneof_name(&field.schema) else {
-                body += &self.field(field, false, &mut scope)?;
+                let is_member = false;
+                body += &self.field(field, is_member, &mut scope)?;
                 continue;
             };
             body += &format!("oneof {oneof} {{\n");
             for member in field.schema.fields() {
-                body += &self.field(member, true, &mut scope)?;
+                let is_member = true;
+                body += &self.field(member, is_member, &mut scope)?;
             }
             body += "}\n";
         }
+
         Ok(format!(
             "message {name} {{\n{body}{}}}\n",
             scope.nested.into_iter().map(|(.., text)| text).collect::<String>()
         ))
     }
 
+    /// The line that declares a field. `is_member` is true within a oneof, whose members have presence without a label
+    /// or a wrapper.
     fn field(&mut self, field: &Field, is_member: bool, scope: &mut Scope<'_>) -> Result<String> {
         let name = self.name(&field.name);
         let (label, schema) = match &field.schema.kind {
@@ -125,12 +141,16 @@ impl Mapper {
                 return Err(Error::data(format!("the field {name}: Protobuf has no arrays of arrays or of maps")));
             }
             Type::Array(item) => ("repeated ", item),
+            // A map is written as a repeated message with a key and a value.
             Type::Map(..) => ("repeated ", &field.schema),
             _ if self.options.uses_optional && field.schema.optional && !is_member => ("optional ", &field.schema),
             _ => ("", &field.schema),
         };
         let kind = self.kind(schema, &name, is_member, scope)?;
         let number = scope.numbers.assign(&name, &kind, label == "repeated ", tag(field));
+
+        // The option `confluent.field_meta` keeps what the Protobuf type cannot express. A parameter without a value is
+        // left out.
         let mut parameters = match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(_)), _) => {
                 vec![("precision", schema.parameter(PRECISION)), ("scale", schema.parameter("scale"))]
@@ -141,12 +161,13 @@ impl Mapper {
         // A field that the subject has without these parameters does not get them: its readers' types and the schema
         // ids in keys must not change.
         if !matches!(schema.kind, Type::Map(..)) {
-            let own = schema.name.as_deref().filter(|name| name.starts_with("io.debezium."));
+            let debezium_name = schema.name.as_deref().filter(|name| name.starts_with("io.debezium."));
             let meaning = [
-                (NAME, own),
-                (LENGTH, own.and(schema.parameter(LENGTH))),
+                (NAME, debezium_name),
+                (LENGTH, debezium_name.and(schema.parameter(LENGTH))),
                 (LOGICAL_TYPE, schema.parameter(LOGICAL_TYPE)),
             ];
+            // The field that had this number in an earlier version of the subject, if any.
             let earlier = scope.numbers.owner(number);
             parameters.extend(
                 meaning
@@ -156,9 +177,10 @@ impl Mapper {
             // An existing field gets this one too, because a sink would pad its values otherwise.
             parameters.push((
                 SOURCE_TYPE,
-                own.and(schema.parameter(SOURCE_TYPE)).filter(|source_type| *source_type == "VARBIT"),
+                debezium_name.and(schema.parameter(SOURCE_TYPE)).filter(|source_type| *source_type == "VARBIT"),
             ));
         }
+
         let parameter = |(key, value): (&str, Option<&str>)| Some(format!("{{ key: {key:?}, value: {:?} }}", value?));
         let parameters = parameters.into_iter().filter_map(parameter).collect::<Vec<_>>().join(", ");
         if parameters.is_empty() {
@@ -176,16 +198,20 @@ impl Mapper {
             (Some(Logical::Time), _) => ("google/type/timeofday", ".google.type.TimeOfDay".to_owned()),
             (Some(Logical::Timestamp), _) => ("google/protobuf/timestamp", ".google.protobuf.Timestamp".to_owned()),
             (_, Type::Struct(_) | Type::Map(..)) => return self.define(schema, field, scope),
+            // An enum needs a definition too.
             _ if schema.parameter(ENUM).is_some() => return self.define(schema, field, scope),
             _ if self.options.uses_wrappers && schema.optional && !is_member => {
                 ("google/protobuf/wrappers", format!(".google.protobuf.{wrapper}Value"))
             }
+            // `TYPE` restores the integer type of a field that was read from Protobuf, such as `sint32`.
             _ => return Ok(schema.parameter(TYPE).unwrap_or(plain).to_owned()),
         };
         self.imports.insert(import);
         Ok(name)
     }
 
+    /// Adds a nested message or enum to `scope`, and returns its name. Fields with the same named type share one
+    /// definition. `field` is the name of the field that needs it.
     fn define(&mut self, schema: &Schema, field: &str, scope: &mut Scope<'_>) -> Result<String> {
         let is_same = |other: &Schema| {
             schema.name.is_some()
@@ -201,10 +227,13 @@ impl Mapper {
         if let Type::Map(..) = schema.kind {
             name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
         }
+        // In Protobuf, a nested type cannot have the name of a field or of another type of its message.
         while name == field || scope.nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
         }
 
+        // The earlier versions of the type are found through the fields that use it, so that its own fields keep their
+        // numbers. A map's key or value, or an unnamed type, has only `field`.
         let users = scope
             .members
             .iter()
@@ -215,6 +244,7 @@ impl Mapper {
         let text = match &schema.kind {
             Type::Struct(fields) => self.message(&name, fields, &earlier)?,
             Type::Map(key, value) => {
+                // The entry numbers its two fields itself, so the numbers that their schemas carry are dropped.
                 let untagged =
                     |part: &Schema| part.clone().with(|parts| parts.parameters.retain(|(key, _)| *key != *TAG));
                 self.message(
@@ -227,10 +257,12 @@ impl Mapper {
                 // In proto3, the first value must be 0.
                 let mut values = Vec::from_iter(symbols(schema));
                 let zero = format!("{name}_UNSET");
+                // The sort is stable, and only moves a value with the number 0 to the front.
                 values.shared_sort_by_key(|(_, number)| *number != "0");
                 if values.first().is_none_or(|(_, number)| *number != "0") {
                     values.insert(0, (&zero, "0"));
                 }
+                // Protobuf rejects two values with one number unless the enum allows aliases.
                 let has_alias = values.iter().map(|(_, number)| number).collect::<BTreeSet<_>>().len() < values.len();
                 let values: String = values.iter().map(|(name, number)| format!("{name} = {number};\n")).collect();
                 format!("enum {name} {{\n{}{values}}}\n", if has_alias { "option allow_alias = true;\n" } else { "" })
@@ -241,6 +273,7 @@ impl Mapper {
         Ok(name)
     }
 
+    /// The schema's name with its package. A schema without a name gets a new one at each call.
     fn full_name(&mut self, schema: &Schema) -> String {
         let Some(name) = schema.name.as_deref().filter(|name| !name.is_empty()) else {
             self.unnamed += 1;

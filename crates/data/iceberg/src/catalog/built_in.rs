@@ -13,6 +13,7 @@ use crate::{Error, Files, Result, Table, Warehouse};
 
 /// The metadata files that stay, for readers that have got the URL of one.
 const KEPT_VERSIONS: u64 = 20;
+/// The content of the version that drops a table.
 const DROPPED: &[u8] = br#"{"dropped":true}"#;
 
 /// The tables below one location.
@@ -24,10 +25,12 @@ pub struct BuiltIn {
 impl BuiltIn {
     /// Each table is a directory below `location`.
     pub fn new(warehouse: Arc<Warehouse>, location: String) -> Result<BuiltIn> {
+        // The call only checks that the location is supported and does not overlap a reserved one.
         warehouse.files(&location)?;
         Ok(BuiltIn { warehouse, location })
     }
 
+    /// The files in the directory of the table with this name.
     fn files(&self, name: &str) -> Result<Files> {
         if name.contains('/') || !bucket_client::is_valid_name(name) {
             return Err(Error::invalid("the table's name is invalid"));
@@ -40,6 +43,7 @@ impl BuiltIn {
     }
 
     pub(super) async fn exists(&self, name: &str) -> Result<bool> {
+        // The second part says whether the highest version has a table.
         Ok(latest(&self.files(name)?).await?.1)
     }
 
@@ -49,6 +53,7 @@ impl BuiltIn {
         metadata.map(|metadata| self.table(name, &files, version, metadata)).transpose()
     }
 
+    /// Makes a table of the metadata of `version`, and fails unless its location is the directory `files`.
     /// Write access to the metadata must not allow redirecting the writer to another table's files.
     fn table(&self, name: &str, files: &Files, version: u64, metadata: Metadata) -> Result<Table> {
         let table = super::table(&self.warehouse, name, metadata, Some(path(files, version)))?;
@@ -69,6 +74,7 @@ impl BuiltIn {
             return self.create_from(&name, &table.into_commit()).await;
         }
         let (_, metadata) = first_version(&self.files(&name)?, &table.into_commit()).await?;
+        // `None` is the metadata location.
         super::table(&self.warehouse, &name, metadata, None)
     }
 
@@ -80,6 +86,7 @@ impl BuiltIn {
         self.table(name, &files, version, metadata)
     }
 
+    /// Applies a commit to `base`, and stores the result as the next version. It is a conflict if that version exists.
     pub(super) async fn commit(&self, base: &Table, commit: &Commit) -> Result<Table> {
         let files = self.files(&base.name)?;
         let version = base.metadata_location.as_deref().and_then(version_of).unwrap_or(0) + 1;
@@ -89,12 +96,14 @@ impl BuiltIn {
         // The log names only files that stay.
         let log = metadata.list("metadata-log");
         log.push(json!({"timestamp-ms": base.metadata.last_updated_ms, "metadata-file": path(&files, version - 1)}));
+        // The new version is one of those that stay, and is not in its own log.
         log.drain(..log.len().saturating_sub(KEPT_VERSIONS as usize - 1));
 
         publish(&files, version, serde_json::to_vec(&metadata).map_err(Error::invalid)?).await?;
         self.table(&base.name, &files, version, metadata)
     }
 
+    /// Publishes a version without a table, and deletes all other files. Returns whether the table existed.
     pub(super) async fn drop_table(&self, name: &str) -> Result<bool> {
         let files = self.files(name)?;
         // On a file system that ignores case, this may be the directory of another table.
@@ -110,6 +119,7 @@ impl BuiltIn {
             version += 1;
             publish(&files, version, DROPPED.to_vec()).await?;
         }
+        // The highest version stays, so that the versions of a later table with this name continue after it.
         for old in paths.iter().filter(|old| **old != path(&files, version)) {
             files.delete(old).await?;
         }
@@ -117,6 +127,8 @@ impl BuiltIn {
     }
 }
 
+/// The number and the metadata of a new table's first version, which is not stored yet. After a dropped table, the
+/// number is above 1. It is a conflict if the table exists.
 async fn first_version(files: &Files, commit: &Commit) -> Result<(u64, Metadata)> {
     let (version, None) = current(files).await? else { return Err(Error::Conflict("it exists".to_owned())) };
     let mut metadata = Metadata::blank(files.location().to_owned(), files.random.next_16());
@@ -128,11 +140,13 @@ fn path(files: &Files, version: u64) -> String {
     format!("{}/metadata/v{version}.metadata.json", files.location())
 }
 
+/// The N of a URL that ends in `vN.metadata.json`. `None` for any other file.
 fn version_of(path: &str) -> Option<u64> {
     let number: u32 = path.rsplit_once("/metadata/v")?.1.strip_suffix(".metadata.json")?.parse().ok()?;
     Some(number.into())
 }
 
+/// The versions that are in the store, in ascending order.
 async fn versions(files: &Files) -> Result<Vec<u64>> {
     let mut versions: Vec<u64> = files.list("metadata").await?.iter().filter_map(|path| version_of(path)).collect();
     versions.sort_unstable();
@@ -142,10 +156,12 @@ async fn versions(files: &Files) -> Result<Vec<u64>> {
 /// The highest version, and whether it has a table. The metadata is not parsed, so that a corrupt table can be dropped.
 async fn latest(files: &Files) -> Result<(u64, bool)> {
     let Some(version) = versions(files).await?.last().copied() else { return Ok((0, false)) };
+    // The size alone identifies `DROPPED`, because a table's metadata is always longer.
     Ok((version, files.store.size(&files.name(&path(files, version))?).await? != DROPPED.len() as u64))
 }
 
 /// The highest version, which is 0 if there is none.
+/// Its metadata is `None` if the table was dropped or never existed.
 async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
     let Some(version) = versions(files).await?.last().copied() else { return Ok((0, None)) };
     let path = path(files, version);
@@ -158,6 +174,7 @@ async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
     Ok((version, Some(metadata)))
 }
 
+/// Stores a version if it is absent, which is the atomic step of a commit, and then deletes the old versions.
 /// Fails with [`Error::Conflict`] only if the version is another writer's.
 async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
     if content.len() as u64 > MAX_METADATA_BYTES {
@@ -174,7 +191,9 @@ async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
         }
         result => result?,
     }
-    // A writer that was paused may have created a version that had been deleted.
+
+    // A writer that was paused may have created a version that had been deleted. Its creation then proves nothing,
+    // because readers use only the highest version.
     let versions = versions(files).await?;
     if versions.last().is_none_or(|last| version + KEPT_VERSIONS <= *last) {
         return Err(Error::Catalog(format!("version {version} of the table is outdated, and may not have been used")));

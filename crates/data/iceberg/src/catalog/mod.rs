@@ -71,6 +71,8 @@ impl Catalog {
     }
 }
 
+/// Checks the format version, and finds the table's files in the object store. `location` is the URL of the metadata
+/// file, which a staged table lacks.
 fn table(warehouse: &Arc<Warehouse>, name: &str, metadata: Metadata, location: Option<String>) -> Result<Table> {
     if metadata.format_version != 2 {
         let version = metadata.format_version;

@@ -15,7 +15,9 @@ use crate::files::MAX_METADATA_BYTES;
 use crate::metadata::{Commit, Metadata, NewTable};
 use crate::{Error, Result, Table, Warehouse};
 
+/// The characters that are percent-encoded in a segment of a path, or in a query parameter.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+/// A longer error message of the catalog is truncated.
 const MAX_MESSAGE_BYTES: usize = 400;
 const MAX_LISTED_PAGES: usize = 1000;
 
@@ -46,9 +48,11 @@ pub struct Rest {
     namespace: String,
     http: reqwest::Client,
     signer: Option<Signer>,
+    /// Finds the object store of a table's location.
     warehouse: Arc<Warehouse>,
     /// The URL of the namespaces, with the prefix that the catalog's configuration names.
     base: OnceCell<String>,
+    /// The bearer token: the configured one, or the last that the token endpoint has granted.
     token: Mutex<Option<String>>,
 }
 
@@ -64,11 +68,13 @@ impl Response {
         parsed.map_err(|error| Error::Catalog(format!("the catalog's response is invalid: {error}")))
     }
 
+    /// Turns a status other than success into an error with the catalog's message.
     fn check(&self) -> Result<()> {
         if self.status.is_success() {
             return Ok(());
         }
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        // The message is in Iceberg's error model, in OAuth's `error`, or at the top level.
         let message = body["error"]["message"].as_str().or(body["error"].as_str()).or(body["message"].as_str());
         let message = message.unwrap_or("no message");
         let message = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
@@ -92,12 +98,14 @@ impl Rest {
         Rest { options, namespace, http, signer, warehouse, base: OnceCell::new(), token }
     }
 
+    /// The names of the namespace's tables, from at most `MAX_LISTED_PAGES` pages.
     pub(super) async fn names(&self) -> Result<Vec<String>> {
         let tables = self.tables_url().await?;
         let mut names = Vec::new();
         let mut url = tables.clone();
         for _ in 0..MAX_LISTED_PAGES {
             let response = self.call(Method::GET, &url, None).await?;
+            // The namespace does not exist before its first table is created.
             if response.status == StatusCode::NOT_FOUND {
                 break;
             }
@@ -115,6 +123,7 @@ impl Rest {
         if response.status == StatusCode::NOT_FOUND { Ok(None) } else { self.table(name, &response).map(Some) }
     }
 
+    /// Creates a table, and first its namespace if the catalog lacks that.
     pub(super) async fn create(&self, mut table: NewTable) -> Result<Table> {
         table.location = self.options.location.as_ref().map(|location| format!("{location}/{}", table.name));
         let url = self.tables_url().await?;
@@ -123,6 +132,7 @@ impl Rest {
         if response.status == StatusCode::NOT_FOUND {
             let namespace = json!({"namespace": [self.namespace], "properties": {}});
             match self.call(Method::POST, self.base().await?, Some(&namespace)).await?.check() {
+                // A conflict means that another writer has created the namespace.
                 Ok(()) | Err(Error::Conflict(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -137,12 +147,14 @@ impl Rest {
         self.table(&base.name, &self.call(Method::POST, &self.table_url(&base.name).await?, Some(&body)).await?)
     }
 
+    /// Returns whether the table existed. The catalog is asked to delete its files too.
     pub(super) async fn drop_table(&self, name: &str) -> Result<bool> {
         let url = format!("{}?purgeRequested=true", self.table_url(name).await?);
         let response = self.call(Method::DELETE, &url, None).await?;
         if response.status == StatusCode::NOT_FOUND { Ok(false) } else { response.check().map(|()| true) }
     }
 
+    /// The table in the response to a request that loads, creates or changes it.
     fn table(&self, name: &str, response: &Response) -> Result<Table> {
         #[derive(Deserialize)]
         #[serde(rename_all = "kebab-case")]
@@ -153,11 +165,14 @@ impl Rest {
         let loaded: Loaded = response.parse()?;
         let mut table = super::table(&self.warehouse, name, loaded.metadata, loaded.metadata_location)?;
         // A renamed table keeps its location, and the next table of its former name gets the same one.
+        // So each file's name ends with the table's UUID, which tells the files of the two tables apart.
         let id: String = table.metadata.table_uuid.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
         table.files.suffix = format!("-{}", id.to_ascii_lowercase());
         Ok(table)
     }
 
+    /// The URL of the namespaces. The first call requests the catalog's configuration, which may add a prefix to the
+    /// path.
     async fn base(&self) -> Result<&str> {
         let uri = self.options.uri.trim_end_matches('/');
         let configure = || async {
@@ -183,10 +198,13 @@ impl Rest {
         Ok(format!("{}/{}", self.tables_url().await?, encode(name)))
     }
 
+    /// Sends a request with the bearer token, and with a JSON body unless `body` is `None`.
     /// A token is used until the catalog rejects it. The catalog has then not run the request, so it is repeated.
     async fn call(&self, method: Method, url: &str, body: Option<&Value>) -> Result<Response> {
+        // `None` means that no token has been rejected.
         let token = self.token(None).await?;
         let response = self.call_with(method.clone(), url, body, token.as_deref()).await?;
+        // Only `credential` can obtain another token. Iceberg's REST protocol uses the status 419 for an expired one.
         if self.options.credential.is_none() || !matches!(response.status.as_u16(), 401 | 419) {
             return Ok(response);
         }
@@ -194,6 +212,7 @@ impl Rest {
         self.call_with(method, url, body, token.as_deref()).await
     }
 
+    /// Sends a request once, with this token and the configured headers.
     async fn call_with(
         &self,
         method: Method,
@@ -209,28 +228,35 @@ impl Rest {
         builder = self.options.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, value));
         builder = token.into_iter().fold(builder, reqwest::RequestBuilder::bearer_auth);
         let mut request = builder.build().map_err(unreachable)?;
+        // The signature covers the headers, so it comes last.
         if let Some(signer) = &self.signer {
             signer.sign(&mut request, content.as_bytes()).await?;
         }
         self.send(request).await
     }
 
+    /// The bearer token to use, if any. With `credential`, it requests one if there is none yet, or if the current one
+    /// is `rejected`.
     async fn token(&self, rejected: Option<&str>) -> Result<Option<String>> {
+        // The lock is held during the request, so that concurrent calls share one new token.
         let mut token = self.token.lock().await;
         let Some(credential) =
             self.options.credential.as_ref().filter(|_| token.is_none() || token.as_deref() == rejected)
         else {
             return Ok(token.clone());
         };
+
+        // A credential without a colon is only the secret.
         let (id, secret) = credential.split_once(':').unwrap_or(("", credential));
         let scope = self.options.scope.as_str();
         let pairs =
             [("grant_type", "client_credentials"), ("client_id", id), ("client_secret", secret), ("scope", scope)];
         let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
-        let own = || format!("{}/v1/oauth/tokens", self.options.uri.trim_end_matches('/'));
-        let request = self.http.post(self.options.oauth2_server_uri.clone().unwrap_or_else(own));
+        let catalog_endpoint = || format!("{}/v1/oauth/tokens", self.options.uri.trim_end_matches('/'));
+        let request = self.http.post(self.options.oauth2_server_uri.clone().unwrap_or_else(catalog_endpoint));
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
+
         let response = self.send(request.build().map_err(unreachable)?).await?;
         let granted: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         // The body is not quoted, because it may repeat the secret.
@@ -240,6 +266,7 @@ impl Rest {
         Ok(token.clone())
     }
 
+    /// Reads the whole response. An error status is not a failure here, because the callers interpret it.
     async fn send(&self, request: reqwest::Request) -> Result<Response> {
         let mut response = self.http.execute(request).await.map_err(unreachable)?;
         let body = http_client::read_body(&mut response, MAX_METADATA_BYTES as usize).await.map_err(unreachable)?;

@@ -26,16 +26,21 @@ impl Signer {
             builder = store.session_token.iter().fold(builder, AmazonS3Builder::with_token);
         }
         let region = region.or(store.region.as_deref()).unwrap_or("us-east-1").to_owned();
+        // The client is built only for its provider of credentials, and the builder requires a bucket's name.
         let client = builder.with_bucket_name("unused").with_region(&region).build().map_err(failed)?;
         Ok(Signer { credentials: client.credentials().clone(), service: service.to_owned(), region })
     }
 
+    /// Adds the headers of the signature to a request with this body.
     pub(super) async fn sign(&self, request: &mut reqwest::Request, body: &[u8]) -> Result<()> {
         let credential = self.credentials.get_credential().await.map_err(failed)?;
+        // The authorizer takes `object_store`'s type of request, so it signs a copy, whose headers are then copied
+        // back.
         let mut copy = HttpRequest::new(body.to_vec().into());
         *copy.method_mut() = request.method().clone();
         *copy.uri_mut() = request.url().as_str().parse().map_err(failed)?;
         *copy.headers_mut() = request.headers().clone();
+        // `None` means that the body has no precomputed digest, so the authorizer hashes it.
         AwsAuthorizer::new(&credential, &self.service, &self.region).try_authorize(&mut copy, None).map_err(failed)?;
         *request.headers_mut() = copy.headers().clone();
         Ok(())

@@ -4,7 +4,9 @@ use super::{DataReader, DataWriter};
 use crate::manifest::DELETED_PATH_ID;
 use crate::{Batch, Content, DataFile, Field, Files, Kind, Result, Schema};
 
+/// The field id that Iceberg's specification reserves for the column `pos`.
 const DELETED_POSITION_ID: i32 = 2_147_483_545;
+/// The most rows of a row group.
 /// Each row repeats the URL in memory.
 const GROUP_ROWS: usize = 32_768;
 
@@ -24,6 +26,7 @@ pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: 
         let mut batch = Batch::of(&schema);
         for position in group {
             for column in batch.columns.iter_mut() {
+                // Both columns are required and not in a list, so their definition and repetition levels are 0.
                 column.push_levels(0, 0);
             }
             batch.columns[0].push_bytes(data.path.as_bytes());
@@ -33,7 +36,7 @@ pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: 
         writer.write(batch).await?;
     }
     let mut file = writer.finish().await?;
-    // Readers match the file by these bounds, which Parquet's statistics truncate.
+    // Readers match the file by these bounds, which Parquet's statistics truncate. So they get the whole URL.
     for bounds in [&mut file.lower_bounds, &mut file.upper_bounds] {
         bounds.retain(|(id, _)| *id != DELETED_PATH_ID);
         bounds.push((DELETED_PATH_ID, data.path.clone().into_bytes()));
@@ -53,6 +56,8 @@ pub(crate) async fn read_deleted_positions(
     while let Some(batch) = reader.next().await? {
         let paths = &batch.columns[0];
         let numbers = batch.columns[1].words();
+        // Another engine's delete file can refer to several data files. `take` keeps the index in range if a file lacks
+        // paths.
         let own = numbers.iter().take(paths.words().len()).enumerate();
         let own = own.filter(|(row, _)| paths.bytes_at(*row) == data_path.as_bytes());
         positions.extend(own.filter_map(|(_, position)| u32::try_from(*position).ok()));

@@ -12,6 +12,7 @@ use crate::{Field, Kind};
 pub(super) type Levels = Vec<Option<i16>>;
 
 /// The repetitions on the path to each leaf of a file.
+/// A repetition says whether a field is required, optional or repeated.
 pub(super) fn paths_in_file(group: &Type) -> Vec<Vec<Repetition>> {
     let mut paths = Vec::new();
     for child in group.get_fields() {
@@ -28,6 +29,7 @@ pub(super) fn paths_in_schema(parent: &Field) -> Vec<Vec<Repetition>> {
     let mut paths = Vec::new();
     for child in &parent.children {
         let mut own = vec![if child.is_required { Repetition::REQUIRED } else { Repetition::OPTIONAL }];
+        // In Parquet, a list or a map is two groups: the field itself, and a repeated one within it.
         if matches!(child.kind, Kind::List | Kind::Map) {
             own.push(Repetition::REPEATED);
         }
@@ -37,6 +39,7 @@ pub(super) fn paths_in_schema(parent: &Field) -> Vec<Vec<Repetition>> {
     paths
 }
 
+/// The table's definition level for each level of a file's column, from the two paths to that column.
 /// `None` if the column is nested differently.
 pub(super) fn translate(in_file: &[Repetition], in_schema: &[Repetition]) -> Option<Levels> {
     let is_repeated = |repetition: &Repetition| *repetition == Repetition::REPEATED;
@@ -54,6 +57,7 @@ pub(super) fn translate(in_file: &[Repetition], in_schema: &[Repetition]) -> Opt
         }
         level += i16::from(may_be_absent);
     }
+    // The file's maximum level is that of a value.
     levels.push(Some(level));
     Some(levels)
 }

@@ -19,5 +19,6 @@ pub fn widen_decimal(bytes: &[u8]) -> Option<[u8; 16]> {
     let (extension, digits) = bytes.split_at(bytes.len().saturating_sub(16));
     let mut wide = [sign; 16];
     wide[16 - digits.len()..].copy_from_slice(digits);
+    // The number fits if the dropped bytes only repeat the sign, and the remaining ones still have that sign.
     (extension.iter().all(|byte| *byte == sign) && (wide[0] >= 0x80) == (sign != 0)).then_some(wide)
 }

@@ -42,6 +42,7 @@ impl ParquetWriter {
         let properties = self.file.properties().clone();
         let mut group = self.file.next_row_group()?;
         for (column, descriptor) in columns.into_iter().zip(descriptors) {
+            // A chunk with NaNs must lose its bounds. A column keeps each float as the bits of a double in its `words`.
             let is_float = matches!(descriptor.physical_type(), Type::FLOAT | Type::DOUBLE);
             if is_float && column.words.iter().any(|word| f64::from_bits(word.cast_unsigned()).is_nan()) {
                 // Only a chunk that is written apart can get other statistics.
@@ -76,6 +77,7 @@ impl ParquetWriter {
 
 /// The `parquet` crate gives floats a column order that many readers reject, and has no option for that. The bounds of
 /// a chunk without NaNs are valid in the older order too.
+/// So this overwrites the order of each column in the encoded footer, which is at the end of `file_end`.
 fn use_type_defined_orders(file_end: &mut [u8], columns: usize) -> Result<()> {
     let unexpected = || ParquetError::General("the footer does not end with the column orders".to_owned());
     let end = file_end.len().checked_sub(BYTES_AFTER_ORDERS).ok_or_else(unexpected)?;
@@ -89,6 +91,7 @@ fn use_type_defined_orders(file_end: &mut [u8], columns: usize) -> Result<()> {
     Ok(())
 }
 
+/// Removes the minimum and the maximum from the statistics of a column chunk that has NaNs.
 /// Bounds leave NaNs out. A reader that does not know their count would skip the chunk in a search for them.
 pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<ColumnCloseResult> {
     let Some(known) = chunk.metadata.statistics().filter(|statistics| statistics.nan_count_opt() > Some(0)) else {
@@ -96,6 +99,8 @@ pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<Col
     };
     let nulls = known.null_count_opt();
     let nans = known.nan_count_opt();
+    // The three `None`s are the minimum, the maximum and the distinct count. `false` says that the deprecated fields
+    // for bounds are not in use.
     let statistics = match known {
         Statistics::Float(_) => {
             Statistics::Float(ValueStatistics::new(None, None, None, nulls, false).with_nan_count(nans))
@@ -103,10 +108,13 @@ pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<Col
         _ => Statistics::Double(ValueStatistics::new(None, None, None, nulls, false).with_nan_count(nans)),
     };
     chunk.metadata = chunk.metadata.into_builder().set_statistics(statistics).build()?;
+    // The page index has bounds too.
     chunk.column_index = None;
     Ok(chunk)
 }
 
+/// Writes a column in the physical type of `writer`. For each value, `column.words` has an integer, the bits of a
+/// double, or the end of the value in `column.bytes`.
 fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()> {
     let has_bytes = !column.bytes.is_empty();
     let bytes = Bytes::from(take(&mut column.bytes));
@@ -131,6 +139,8 @@ fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()>
         ColumnWriter::FixedLenByteArrayColumnWriter(typed) => {
             let descriptor = typed.get_descriptor();
             let is_decimal = descriptor.converted_type() == ConvertedType::DECIMAL;
+            // A decimal has 16 bytes in memory. The file keeps only the last ones, because the others just repeat the
+            // sign.
             let skipped = if is_decimal { 16 - descriptor.type_length().clamp(0, 16) as usize } else { 0 };
             write_values(typed, &column, |index| ByteArray::from(slice(index).slice(skipped..)).into())
         }
@@ -138,6 +148,7 @@ fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()>
     }
 }
 
+/// Writes a column's levels and values in steps. `value` converts the value at a position, which does not count nulls.
 fn write_values<T: DataType>(
     writer: &mut ColumnWriterImpl<'_, T>,
     column: &Column,
@@ -149,10 +160,11 @@ fn write_values<T: DataType>(
     let mut values = Vec::new();
 
     while start < column.entries() {
-        // A step must end with a row.
+        // A step must end with a row, so it extends to the next entry with the repetition level 0.
         let limit = column.entries().min(start + STEP_ENTRIES);
         let end = limit + column.repetitions[limit..].iter().take_while(|repetition| **repetition != 0).count();
         let definitions = &column.definitions[start..end];
+        // Only an entry at the maximum definition level has a value.
         let count = definitions.iter().filter(|definition| **definition == max_definition).count();
         if first_value + count > column.words.len() {
             return Err(ParquetError::General("a required column has no value".to_owned()));

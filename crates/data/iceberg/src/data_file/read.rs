@@ -32,6 +32,7 @@ const MAX_MEMORY_BYTES: u64 = 16 << 20;
 const MAX_REQUEST_BYTES: u64 = 8 << 20;
 /// Column chunks with less between them share a request.
 const MAX_GAP_BYTES: u64 = 64 << 10;
+/// A *step* is the rows that one call of `DataReader::next` returns. These are its approximate size and its most rows.
 const STEP_BYTES: i64 = 1 << 20;
 const MAX_STEP_ROWS: i64 = 8192;
 
@@ -40,18 +41,21 @@ pub struct DataReader<'a> {
     files: &'a Files,
     name: String,
     size: u64,
+    /// The end of the file, with at least the footer.
     tail: Bytes,
     pub(super) metadata: ParquetMetaData,
     schema: &'a Schema,
     /// The part of the schema that the file has, and the positions of its leaves in the file.
     present: Schema,
     indexes: Vec<usize>,
-    /// For each of these leaves.
+    /// For each of these leaves, the table's definition level for each level in the file.
     levels: Vec<Levels>,
+    /// The indexes of the row groups that are still to be opened.
     next_groups: Range<usize>,
     group: Option<Group>,
 }
 
+/// The row group that is being read.
 struct Group {
     /// The lock is never taken. It lets a task hold a shared reference to the reader while it waits.
     readers: Mutex<Vec<ColumnReader>>,
@@ -70,6 +74,7 @@ impl<'a> DataReader<'a> {
             return Err(invalid("it is shorter than its manifest says"));
         }
 
+        // A Parquet file ends with the length of its footer and the magic.
         let Some([a, b, c, d, b'P', b'A', b'R', b'1']) = tail.last_chunk().copied() else {
             return Err(invalid("it is no Parquet file"));
         };
@@ -83,6 +88,7 @@ impl<'a> DataReader<'a> {
 
         let footer = &tail[tail.len() - footer_bytes as usize..tail.len() - TRAILER_BYTES];
         let metadata = ParquetMetaDataReader::decode_metadata(footer)?;
+        // A row's position is a `u32`, so a file with more rows is rejected too.
         let rows = metadata
             .row_groups()
             .iter()
@@ -99,6 +105,9 @@ impl<'a> DataReader<'a> {
             return Err(invalid("its columns have no field ids"));
         }
 
+        // The schema's leaves, which are its fields without children, are matched with the file's columns by field id.
+        // A field may be required in only one of the two, so each leaf also gets a translation of its definition
+        // levels.
         let index_of = |leaf: &Field| columns.iter().position(|column| id(column) == Some(leaf.id));
         let present = schema.project(|leaf| index_of(leaf).is_some());
         let indexes: Vec<usize> = present.root().leaves().into_iter().filter_map(index_of).collect();
@@ -142,6 +151,7 @@ impl<'a> DataReader<'a> {
             let surplus = |index: usize| group.column(index).num_values().saturating_sub(group.num_rows()).max(0);
             padding_entries(self.schema.root(), &leaves.map(|(leaf, index)| (leaf.id, surplus(*index))).collect())
         });
+        // A null takes two levels of 2 bytes each.
         groups.max().unwrap_or(0).saturating_mul(4)
     }
 
@@ -164,12 +174,14 @@ impl<'a> DataReader<'a> {
                     .into_iter()
                     .zip(&self.levels)
                     .zip(group.readers.get_mut().unwrap_or_else(PoisonError::into_inner));
+                // The iterator is lazy, so the pages are decoded within `catch_unwind`.
                 let columns =
                     leaves.map(|((leaf, levels), reader)| translate(read_column(leaf, reader, rows)?, levels));
                 let read = || columns.collect::<Result<_>>();
                 // The `parquet` crate panics on some corrupt pages.
                 let corrupt = |_| Error::Invalid(format!("{} has a corrupt page", self.name));
                 let columns = catch_unwind(AssertUnwindSafe(read)).map_err(corrupt)??;
+                // `convert` adds columns of nulls for the fields that the file lacks.
                 return Ok(Some(Batch { columns, rows }.convert(&self.present, self.schema)));
             }
             self.group = None;
@@ -178,6 +190,7 @@ impl<'a> DataReader<'a> {
         }
     }
 
+    /// Downloads the needed column chunks of a row group, and estimates how many of its rows fit into a step.
     async fn open_group(&self, index: usize) -> Result<Group> {
         let group = self.metadata.row_group(index);
         let chunks: Vec<&ColumnChunkMetaData> = self.indexes.iter().map(|index| group.column(*index)).collect();
@@ -186,11 +199,14 @@ impl<'a> DataReader<'a> {
         let entries = chunks.iter().map(|chunk| chunk.num_values()).fold(group.num_rows(), i64::max);
         let missing = self.schema.root().columns.len() - chunks.len();
         let mut readers = Vec::new();
+        // `bytes` estimates the memory of the decoded row group, with 4 bytes for the levels of each entry. The 1
+        // prevents a division by zero.
         let mut bytes = entries.saturating_mul(4 * missing as i64).saturating_add(1);
         for chunk in chunks {
+            // `None` means that there is no page index, so the reader follows the pages' headers.
             let pages = SerializedPageReader::new(source.clone(), chunk, group.num_rows() as usize, None)?;
             readers.push(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)));
-            // A dictionary hides the size of repeated values.
+            // A dictionary hides the size of repeated values, so the unencoded size counts if the file records it.
             let size = chunk.unencoded_byte_array_data_bytes().unwrap_or(0).max(chunk.uncompressed_size());
             bytes = bytes.saturating_add(size.max(0)).saturating_add(chunk.num_values().max(0).saturating_mul(4));
         }
@@ -199,6 +215,8 @@ impl<'a> DataReader<'a> {
     }
 
     /// Downloads column chunks.
+    /// They come from the tail if it has them all. Otherwise they go to memory, or to a temporary file if they are
+    /// large.
     pub(super) async fn fetch(&self, chunks: Vec<&ColumnChunkMetaData>) -> Result<Source> {
         let mut wanted = Vec::new();
         for chunk in chunks {
@@ -242,8 +260,11 @@ impl<'a> DataReader<'a> {
     }
 }
 
+/// The most nulls, beyond one for each row, that the leaves below `parent` need if the file lacks them.
 /// `surplus` has, by field id, how many more entries than rows each present leaf has.
 fn padding_entries(parent: &Field, surplus: &HashMap<i32, i64>) -> i64 {
+    // `fewest` is `None` for a field of which the file has no leaf. Otherwise it bounds the field's elements, because
+    // deeper lists only add entries.
     let fewest = |field: &Field| field.leaves().iter().filter_map(|leaf| surplus.get(&leaf.id).copied()).min();
     let repeats = parent.depth > 0 || matches!(parent.kind, Kind::List | Kind::Map);
     let elements = if repeats { fewest(parent).unwrap_or(0) } else { 0 };
@@ -254,6 +275,8 @@ fn padding_entries(parent: &Field, surplus: &HashMap<i32, i64>) -> i64 {
     parent.children.iter().map(of_child).fold(0, i64::saturating_add)
 }
 
+/// Whether the file's column can be read as the leaf's type. The file may be older than a promotion from int to long,
+/// or from float to double.
 fn has_type(leaf: &Field, column: &ColumnDescriptor) -> bool {
     use parquet::basic::Type::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64};
     let physical = column.physical_type();
@@ -263,6 +286,7 @@ fn has_type(leaf: &Field, column: &ColumnDescriptor) -> bool {
         (Kind::Long, _) => matches!(physical, INT32 | INT64),
         (Kind::Float, _) => physical == FLOAT,
         (Kind::Double, _) => matches!(physical, FLOAT | DOUBLE),
+        // A time must count microseconds. It does not matter whether the file marks it as adjusted to UTC.
         (Kind::Time, logical) => {
             [true, false].iter().any(|utc| logical == Some(&LogicalType::time(*utc, TimeUnit::MICROS)))
         }
@@ -274,7 +298,9 @@ fn has_type(leaf: &Field, column: &ColumnDescriptor) -> bool {
     }
 }
 
+/// Replaces the file's definition levels with those of the table's schema.
 fn translate(mut column: Column, levels: &Levels) -> Result<Column> {
+    // Nothing is to be done if each level maps to itself.
     if levels.iter().copied().eq((0..levels.len() as i16).map(Some)) {
         return Ok(column);
     }
@@ -285,8 +311,11 @@ fn translate(mut column: Column, levels: &Levels) -> Result<Column> {
     Ok(column)
 }
 
+/// Decodes the next `rows` rows of a column chunk. A decimal becomes 16 bytes, whatever its physical type is.
 fn read_column(leaf: &Field, reader: &mut ColumnReader, rows: usize) -> Result<Column> {
     let is_decimal = matches!(leaf.kind, Kind::Decimal { .. });
+    // Each closure appends one value, and returns `None` if it is invalid for the leaf: a float or too many bytes for a
+    // decimal.
     let integer = |column: &mut Column, number: i64| {
         match is_decimal {
             true => column.push_bytes(&i128::from(number).to_be_bytes()),
@@ -327,6 +356,8 @@ fn read_column(leaf: &Field, reader: &mut ColumnReader, rows: usize) -> Result<C
     }
 }
 
+/// Reads the levels and the values of `rows` rows. It fails if the chunk has fewer, or if `push` rejects a value with
+/// `None`.
 fn read_values<T: DataType>(
     leaf: &Field,
     reader: &mut ColumnReaderImpl<T>,
@@ -335,6 +366,7 @@ fn read_values<T: DataType>(
 ) -> Result<Column> {
     let mut column = Column::of(leaf);
     let mut values = Vec::new();
+    // The reader returns the numbers of rows, of values and of entries. The entries include the nulls.
     let (_, _, entries) =
         reader.read_records(rows, Some(&mut column.definitions), Some(&mut column.repetitions), &mut values)?;
     // Parquet stores no levels that are always 0.
@@ -351,6 +383,7 @@ pub(super) enum Source {
     Disk(File),
 }
 
+/// The bytes from the file position `start` to the end of the part that contains it.
 fn rest_from(parts: &[(u64, Bytes)], start: u64) -> parquet::errors::Result<Bytes> {
     let part = parts.iter().find(|(first, part)| (*first..=first + part.len() as u64).contains(&start));
     let rest = part.map(|(first, part)| part.slice((start - first) as usize..));

@@ -18,6 +18,7 @@ enum Bound {
     Bytes(Vec<u8>),
 }
 
+/// Fills in the row count, the split offsets and the column statistics of `file` from its footer.
 pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetMetaData) {
     let groups = metadata.row_groups();
     file.rows = groups.iter().map(|group| group.num_rows()).sum();
@@ -26,12 +27,14 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
 
     let leaves = schema.root().leaves();
     for (index, leaf) in leaves.iter().enumerate() {
+        // A leaf with a depth is within a list or a map, and gets no statistics.
         if leaf.depth > 0 || (index >= FIRST_COLUMNS && index + LAST_COLUMNS < leaves.len()) {
             continue;
         }
 
         let chunks = || groups.iter().map(|group| group.column(index));
         file.column_sizes.push((leaf.id, chunks().map(|chunk| chunk.compressed_size()).sum()));
+        // Iceberg's count includes the nulls, so outside of a list it is the number of rows.
         file.value_counts.push((leaf.id, file.rows));
         let nulls: Option<u64> = chunks().map(|chunk| chunk.statistics()?.null_count_opt()).sum();
         file.null_counts.extend(nulls.map(|count| (leaf.id, count.cast_signed())));
@@ -44,6 +47,7 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
             }
         }
 
+        // A chunk with only nulls has no bounds, and is ignored. If any other chunk lacks them, the file gets none.
         let with_values = chunks().filter(|chunk| {
             chunk.statistics().and_then(Statistics::null_count_opt) != Some(chunk.num_values().cast_unsigned())
         });
@@ -58,6 +62,7 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
     }
 }
 
+/// The minimum and the maximum of a column chunk. `None` if one is missing or cannot serve as a bound.
 fn range(leaf: &Field, statistics: &Statistics) -> Option<[Bound; 2]> {
     let bound = |bytes: &[u8]| {
         let float = |number: f64| (!number.is_nan()).then_some(Bound::Float(number));
@@ -78,6 +83,7 @@ fn range(leaf: &Field, statistics: &Statistics) -> Option<[Bound; 2]> {
 }
 
 /// The single-value serialization of the specification's appendix D. Iceberg orders -0.0 before 0.0.
+/// So a bound of zero is written as `zero`, which is -0.0 for a lower bound and 0.0 for an upper one.
 fn serialize(kind: Kind, bound: Bound, zero: f64) -> Vec<u8> {
     match (kind, bound) {
         (Kind::Decimal { .. }, Bound::Integer(number)) => shortest_bytes(number),

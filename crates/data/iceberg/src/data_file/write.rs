@@ -34,6 +34,7 @@ impl<'a> DataWriter<'a> {
         let descriptor =
             SchemaDescriptor::new(Arc::new(Type::group_type_builder("table").with_fields(fields).build()?));
         let path = files.new_path("data", "parquet");
+        // `name` turns the URL into the object's name in the store.
         let upload = files.store.upload(&files.name(&path)?);
         let file = DataFile { path, format: "PARQUET".to_owned(), partition, ..DataFile::default() };
         Ok(DataWriter { schema, descriptor, parquet: None, upload, file })
@@ -44,6 +45,8 @@ impl<'a> DataWriter<'a> {
         &self.file.partition
     }
 
+    /// Takes the Parquet writer, which `send` puts back. The first call creates it, and uses `sample` to choose the
+    /// columns that get no dictionary. With an empty sample, all get one.
     fn take_parquet(&mut self, sample: &[Column]) -> Result<ParquetWriter> {
         if let Some(parquet) = self.parquet.take() {
             return Ok(parquet);
@@ -61,6 +64,7 @@ impl<'a> DataWriter<'a> {
         Ok(ParquetWriter::new(self.descriptor.root_schema_ptr(), properties.build())?)
     }
 
+    /// Uploads what the Parquet writer has produced so far, and keeps the writer for the next row group.
     async fn send(&mut self, mut parquet: ParquetWriter) -> Result<()> {
         let output = parquet.take_output();
         self.parquet = Some(parquet);
@@ -99,10 +103,12 @@ impl<'a> DataWriter<'a> {
                     column_index: None,
                     offset_index: None,
                 };
+                // A chunk with NaNs loses its bounds, because a reader could skip it by them in a search for NaNs.
                 writer.append_column(&source, without_bounds_of_nans(close)?)?;
             }
             writer.close()?;
         }
+        // The downloaded chunks are freed before the wait for the upload.
         drop(source);
         self.send(parquet).await
     }
@@ -123,6 +129,7 @@ fn is_mostly_distinct(column: &Column) -> bool {
         return false;
     }
     let mut distinct = HashSet::with_capacity(SAMPLE_VALUES);
+    // The set has pairs, so that one set serves both for numbers, which a column keeps in `words`, and for bytes.
     match column.bytes.is_empty() {
         true => distinct.extend(column.words[..SAMPLE_VALUES].iter().map(|word| (*word, &[][..]))),
         false => distinct.extend((0..SAMPLE_VALUES).map(|index| (0, column.bytes_at(index)))),
@@ -138,6 +145,7 @@ fn parquet_type(field: &Field) -> Result<TypePtr> {
         Ok(Arc::new(builder.with_logical_type(logical).with_fields(fields).build()?))
     };
     let children = || field.children.iter().map(parquet_type).collect::<Result<Vec<_>>>();
+    // A list or a map has one repeated group around its children.
     let repeated = |name| -> Result<Vec<TypePtr>> {
         let builder = Type::group_type_builder(name).with_repetition(Repetition::REPEATED);
         Ok(vec![Arc::new(builder.with_fields(children()?).build()?)])
@@ -158,6 +166,7 @@ fn parquet_type(field: &Field) -> Result<TypePtr> {
         Kind::Uuid => logical(Physical::FIXED_LEN_BYTE_ARRAY, LogicalType::Uuid).with_length(16),
         Kind::String => logical(Physical::BYTE_ARRAY, LogicalType::String),
         Kind::Date => logical(Physical::INT32, LogicalType::Date),
+        // The flag of a time or a timestamp says whether it is adjusted to UTC.
         Kind::Time => logical(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
         Kind::Timestamp => logical(Physical::INT64, LogicalType::timestamp(false, TimeUnit::MICROS)),
         Kind::TimestampTz => logical(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS)),

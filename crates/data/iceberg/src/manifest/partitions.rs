@@ -22,10 +22,12 @@ impl<'a> TypedSpec<'a> {
         let spec = metadata.spec_with_id(spec_id)?;
         let kind = |field: &PartitionField| {
             let schemas = [schema].into_iter().chain(metadata.schemas.iter().rev());
+            // The type of the field's source column, from the newest schema that has it.
             let mut sources =
                 schemas.filter_map(|schema| Some(Schema::from_json(schema).ok()?.root().find(field.source_id)?.kind));
             let transform = Transform::parse(&field.transform)?;
             // Most transforms have one result type, whatever the type of a column that is gone.
+            // They all accept a timestamp, which therefore stands in for the column.
             let needs_source = matches!(transform, Transform::Identity | Transform::Truncate(_));
             transform.result(sources.next().or((!needs_source).then_some(Kind::TimestampTz))?)
         };
@@ -43,6 +45,7 @@ impl<'a> TypedSpec<'a> {
         self.spec.fields.iter().zip(&self.kinds).map(field).collect()
     }
 
+    /// Appends a file's partition as the Avro record of `avro_fields`. Fails if a value does not have its field's type.
     pub(super) fn write(&self, out: &mut Vec<u8>, partition: &Partition) -> Result<()> {
         let invalid = || Error::invalid("a file's partition does not have the types of its spec");
         if partition.values.len() != self.kinds.len() {
@@ -56,6 +59,8 @@ impl<'a> TypedSpec<'a> {
                 (PartitionValue::Long(number), kind) if !kind.has_bytes() => write_long(&mut encoded, *number),
                 (PartitionValue::Bytes(bytes), Kind::String | Kind::Binary) => write_bytes(&mut encoded, bytes),
                 (PartitionValue::Bytes(bytes), Kind::Decimal { precision, .. }) => {
+                    // The value is sign-extended to 16 bytes, and then cut to the fixed length of the current
+                    // precision.
                     encoded.extend(&widen_decimal(bytes).ok_or_else(invalid)?[16 - Kind::decimal_bytes(precision)..]);
                 }
                 (PartitionValue::Bytes(bytes), Kind::Uuid) if bytes.len() == 16 => encoded.extend(&**bytes),
@@ -71,6 +76,7 @@ impl<'a> TypedSpec<'a> {
         Ok(())
     }
 
+    /// For each partition field, whether one of the entries has a null in it, and the bounds of the other values.
     /// The entries must have passed [`TypedSpec::write`].
     pub(super) fn summarize(&self, entries: &[Entry]) -> Vec<PartitionSummary> {
         let summarize = |(index, kind): (usize, &Kind)| {
@@ -78,6 +84,7 @@ impl<'a> TypedSpec<'a> {
             let bounds = || values().filter_map(|value| bound(value, *kind));
             PartitionSummary {
                 has_null: values().any(|value| *value == PartitionValue::Null),
+                // Partitioning by a float is not supported, so no value is NaN.
                 has_nan: Some(false),
                 bounds: [bounds().min(), bounds().max()].map(|bound| bound.map(|(_, bytes)| bytes)),
             }
@@ -106,6 +113,7 @@ fn bound(value: &PartitionValue<'_>, kind: Kind) -> Option<(i128, Vec<u8>)> {
     })
 }
 
+/// Converts the record `partition` of a manifest entry. `None` if it is not a record.
 pub(super) fn read(record: &Value<'_>, spec_id: i32) -> Option<Partition> {
     let Value::Record(fields) = record else { return None };
     let value = |(_, value): &(&str, Value<'_>)| match value {
@@ -117,6 +125,7 @@ pub(super) fn read(record: &Value<'_>, spec_id: i32) -> Option<Partition> {
 }
 
 /// Avro allows only letters, digits and `_`, and no digit first. Readers match the fields by their ids.
+/// Any other character is escaped with its code point.
 fn avro_name(name: &str) -> String {
     let mut escaped = String::from(if name.starts_with(|first: char| first.is_ascii_digit()) { "_" } else { "" });
     for letter in name.chars() {
@@ -131,6 +140,7 @@ fn avro_name(name: &str) -> String {
 
 /// The type that the specification's appendix A gives a primitive.
 fn avro_type(kind: Kind, field_id: i32) -> Json {
+    // Avro requires a unique name for each fixed type.
     let name = format!("fixed_{field_id}");
     match kind {
         Kind::Date => json!({"type": "int", "logicalType": "date"}),

@@ -29,12 +29,16 @@ impl Metadata {
         for update in commit.updates.iter().cloned() {
             self.update(update, &mut added, commit.creates())?;
         }
+        // The commit must leave the table with its current schema and its default partition spec. The lookups only
+        // check that.
         self.schema_json()?;
         self.spec().map(drop)
     }
 
+    /// Fails with a conflict unless the requirement holds.
     fn check(&self, requirement: &Requirement) -> Result<()> {
         let (holds, what) = match requirement {
+            // Only the blank metadata of a table that does not exist yet has no schema.
             Requirement::AssertCreate => (self.schemas.is_empty(), "creator"),
             Requirement::AssertTableUuid { uuid } => (uuid.eq_ignore_ascii_case(&self.table_uuid), "id"),
             Requirement::AssertRefSnapshotId { r#ref, snapshot_id } => {
@@ -55,6 +59,8 @@ impl Metadata {
         if holds { Ok(()) } else { Err(Error::Conflict(format!("it has another {what}"))) }
     }
 
+    /// Applies one update. `creates` says whether the commit creates the table. In the updates that select a schema, a
+    /// spec or a sort order, the id -1 stands for the one that was added last.
     fn update(&mut self, update: Update, added: &mut Added, creates: bool) -> Result<()> {
         match update {
             Update::AddSchema { mut schema, .. } => {
@@ -75,7 +81,7 @@ impl Metadata {
             Update::AddSpec { spec } => added.spec_id = Some(self.add_spec(spec)?),
             Update::SetDefaultSpec { spec_id } => {
                 self.default_spec_id = added.spec_id.filter(|_| spec_id == -1).unwrap_or(spec_id);
-                // The table's writer would stall.
+                // The table's writer would stall on a spec that it cannot apply, so a partitioner is built as a check.
                 Partitioner::new(self.spec()?, &self.schema()?)?;
             }
             Update::RemovePartitionSpecs { spec_ids } => {
@@ -91,6 +97,7 @@ impl Metadata {
             }
 
             Update::AddSnapshot { snapshot } => {
+                // Either means that the commit was prepared for an earlier version of the table.
                 if snapshot.sequence_number <= self.last_sequence_number || self.has(snapshot.snapshot_id) {
                     return Err(Error::Conflict("it has a later snapshot".to_owned()));
                 }
@@ -120,6 +127,7 @@ impl Metadata {
                 self.table_uuid = uuid
             }
             Update::AssignUuid { .. } => return Err(Error::invalid("a table's id cannot be changed")),
+            // An update of the format version or the location is accepted if it changes nothing.
             Update::UpgradeFormatVersion { format_version } if format_version == self.format_version => {}
             Update::UpgradeFormatVersion { .. } => {
                 return Err(Error::invalid("only the format version 2 is supported"));
@@ -134,6 +142,7 @@ impl Metadata {
     fn add_spec(&mut self, mut spec: PartitionSpec) -> Result<i32> {
         let overflow = || Error::invalid("the table has too many partition specs or fields");
         for field in &mut spec.fields {
+            // A request that leaves the id to the catalog has 0.
             if field.field_id == 0 {
                 field.field_id = self.last_partition_id.checked_add(1).ok_or_else(overflow)?;
             }
@@ -143,6 +152,7 @@ impl Metadata {
             return Ok(known.spec_id);
         }
 
+        // The first spec gets the id 0.
         let last_id = self.partition_specs.iter().map(|known| known.spec_id).max().unwrap_or(-1);
         let spec_id = last_id.checked_add(1).ok_or_else(overflow)?;
         self.partition_specs.push(PartitionSpec { spec_id, ..spec });
@@ -172,6 +182,7 @@ impl Metadata {
         Ok(id)
     }
 
+    /// Stores the description of a statistics file in the list `key`, in place of an earlier one for its snapshot.
     fn set_statistics(&mut self, key: &str, file: Value) -> Result<()> {
         let snapshot_id = file["snapshot-id"].as_i64().filter(|_| file["statistics-path"].is_string());
         let snapshot_id = snapshot_id.ok_or_else(|| Error::invalid("statistics need a snapshot id and a path"))?;
@@ -187,6 +198,7 @@ impl Metadata {
     }
 
     /// A list among the entries that this crate only stores.
+    /// It is created if it is missing.
     pub(crate) fn list(&mut self, key: &str) -> &mut Vec<Value> {
         let entry = self.others.entry(key).or_insert(Value::Null);
         if !entry.is_array() {
@@ -199,6 +211,8 @@ impl Metadata {
         self.snapshots.iter().any(|snapshot| snapshot.snapshot_id == snapshot_id)
     }
 
+    /// Creates or moves a branch or a tag. Moving `main` changes the current snapshot, and adds an entry to the
+    /// snapshot log.
     fn set_reference(&mut self, name: String, reference: Reference, added: &Added) -> Result<()> {
         let snapshot_id = reference.snapshot_id;
         if !self.has(snapshot_id)
@@ -210,8 +224,10 @@ impl Metadata {
         if name == MAIN && self.current_snapshot_id != Some(snapshot_id) {
             self.current_snapshot_id = Some(snapshot_id);
             // Users copy a snapshot's own time into queries by time, and those search the log.
+            // So a new snapshot is logged with that time. A rollback to an existing one is logged with the commit's.
             let new = self.snapshot().filter(|_| added.snapshot_ids.contains(&snapshot_id));
             let own_ms = new.map_or(self.last_updated_ms, |snapshot| snapshot.timestamp_ms);
+            // The log's times must not go back.
             let timestamp_ms = own_ms.max(self.snapshot_log.last().map_or(0, |entry| entry.timestamp_ms));
             self.last_updated_ms = self.last_updated_ms.max(timestamp_ms);
             self.snapshot_log.push(LogEntry { snapshot_id, timestamp_ms });
@@ -220,8 +236,9 @@ impl Metadata {
         Ok(())
     }
 
+    /// Removes snapshots with their statistics and their log entries, and the old schemas that nothing needs any more.
     fn remove_snapshots(&mut self, mut ids: HashSet<i64>) {
-        // A tag may be newer than the decision to expire its snapshot.
+        // A tag may be newer than the decision to expire its snapshot, so a snapshot with a reference stays.
         ids.retain(|id| self.refs.values().all(|reference| reference.snapshot_id != *id));
         self.snapshots.retain(|snapshot| !ids.contains(&snapshot.snapshot_id));
         for key in [STATISTICS, PARTITION_STATISTICS] {
@@ -229,6 +246,7 @@ impl Metadata {
         }
 
         // The log must have no gaps, or a query by time would find the wrong snapshot.
+        // So all entries up to the last removed snapshot go.
         let last_removed = self.snapshot_log.iter().rposition(|entry| ids.contains(&entry.snapshot_id));
         self.snapshot_log.drain(..last_removed.map_or(0, |index| index + 1));
 

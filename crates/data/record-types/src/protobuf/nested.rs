@@ -1,6 +1,7 @@
 //! `Struct`, `Value` and `ListValue` as nested columns, which tables of the previous version have beside the JSON text.
 //!
 //! Each field of these types is repeated after the fields of its message, in the shape and in the datum.
+//! A *shape* is a declared type, and a *datum* is a value with that structure.
 
 use formats::protobuf::has_presence;
 use formats::protobuf::prost_reflect::{
@@ -12,6 +13,7 @@ use crate::shape::Budget;
 use crate::{Datum, Kind, Shape};
 
 /// The field that has the type of a field's items.
+/// That is the value field of a map's entry, or else the field itself.
 fn item_of(field: &FieldDescriptor) -> FieldDescriptor {
     match field.kind() {
         Proto::Message(entry) if field.is_map() => entry.map_entry_value_field(),
@@ -19,20 +21,26 @@ fn item_of(field: &FieldDescriptor) -> FieldDescriptor {
     }
 }
 
+/// The fields that get a copy, whether or not Protobuf calls them repeated: all fields of one of the three JSON types,
+/// and in another message those that have such a type.
 fn repeated_fields(message: &MessageDescriptor) -> impl Iterator<Item = FieldDescriptor> {
     let repeats_all = is_json(message);
     message.fields().filter(move |field| repeats_all || item_of(field).kind().as_message().is_some_and(is_json))
 }
 
+/// The shapes of a message's copies. `is_copy` makes each fill only a column that the table already has.
 pub(super) fn shapes(message: &MessageDescriptor) -> impl Iterator<Item = Shape> {
     let copy = |field| Shape { is_copy: true, ..field_shape(&field, &mut vec![message.clone()]) };
     repeated_fields(message).map(copy)
 }
 
+/// The shape of a field, in which the JSON types are ordinary messages.
 /// `path` has the enclosing messages.
 fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Shape {
+    // A scalar has no enclosing messages to check, and needs no shared limit on its size.
     let scalar = |field: &FieldDescriptor| item_shape(field, &mut Vec::new(), &mut Budget::default());
     let item = match item_of(field).kind() {
+        // A message within itself gets the default shape, which has no column.
         Proto::Message(message) if path.contains(&message) => Shape::default(),
         Proto::Message(message) => {
             path.push(message.clone());
@@ -49,9 +57,11 @@ fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Sh
         _ if field.is_list() => Shape::nested(Kind::List, [item]),
         _ => item,
     };
+    // The shape gets the field's name and number.
     with_identity(shape, field)
 }
 
+/// The values of a message's copies, in the order of `shapes`.
 pub(super) fn data(message: &DynamicMessage) -> Vec<Datum<'static>> {
     let field_datum = |field: FieldDescriptor| {
         let is_absent = has_presence(&field) && !message.has_field(&field);
@@ -60,15 +70,18 @@ pub(super) fn data(message: &DynamicMessage) -> Vec<Datum<'static>> {
     repeated_fields(&message.descriptor()).map(field_datum).collect()
 }
 
+/// Converts a value of `field`. A map's keys and values alternate in one list.
 fn datum(value: &Value, field: &FieldDescriptor) -> Datum<'static> {
     match value {
         Value::Message(message) => Datum::Items(data(message)),
         Value::List(items) => Datum::Items(items.iter().map(|item| datum(item, field)).collect()),
         Value::Map(entries) => {
-            // The same payload must give the same row.
+            // The same payload must give the same row, and the entries of a decoded map have no fixed order.
             let mut entries: Vec<_> = entries.iter().collect();
             entries.sort_by_key(|(key, _)| *key);
             let pairs =
+                // Only an enum needs its field, and the keys and values of a `Struct` are none. So the map's field
+                // serves for both.
                 entries.into_iter().flat_map(|(key, value)| [datum(&key.clone().into(), field), datum(value, field)]);
             Datum::Items(pairs.collect())
         }

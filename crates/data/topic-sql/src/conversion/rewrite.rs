@@ -1,4 +1,6 @@
 //! Applies a [`Conversion`] to the JSON of a value.
+//!
+//! A *mask* is the text that replaces a value that the caller must not see.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -28,13 +30,16 @@ impl Conversion {
         String::from_utf8(out).map(Cow::Owned).map_err(|error| error.to_string())
     }
 
+    /// Appends the converted value. One that does not have the expected form is copied unchanged.
     fn write(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
         // Defaults and scales can make a short record long.
         if out.len() > MAX_JSON_BYTES {
             return Err(format!("it is longer than {MAX_JSON_BYTES} bytes as JSON"));
         }
-        let is_written = match (self, json.as_bytes().first()) {
+        // Objects and arrays return at once. For the others, `None` means that nothing was appended.
+        let written = match (self, json.as_bytes().first()) {
             (Conversion::Struct(members), Some(b'{')) => return members.write(json, out),
+            // The flag says whether the record is labelled, which means that it is under the name of its branch.
             (Conversion::Union(_), Some(b'{')) => match self.branch_of(json) {
                 Some((branch, true)) => return branch.write_labelled(json, out),
                 Some((branch, false)) => return branch.conversion.write(json, out),
@@ -43,6 +48,7 @@ impl Conversion {
             (Conversion::List(element), Some(b'[')) => {
                 return write_array(json, out, |_, item, out| element.write(item, out));
             }
+            // `parts` are the conversions of the keys (0) and the values (1). The names of an object need none.
             (Conversion::Map(parts), Some(b'{')) => return write_object(json, out, |_| &parts[1]),
             (Conversion::Map(parts), Some(b'[')) => {
                 return write_array(json, out, |_, entry, out| write_entry(parts, entry, out));
@@ -75,7 +81,7 @@ impl Conversion {
             (Conversion::TextToBytes(bytes), _) => string(json).map(|text| bytes.write(text.as_bytes(), out)),
             _ => None,
         };
-        if is_written.is_none() {
+        if written.is_none() {
             out.extend_from_slice(json.as_bytes());
         }
         Ok(())
@@ -84,6 +90,7 @@ impl Conversion {
 
 impl Branch {
     /// Converts `{"NAME": RECORD}`.
+    /// The `lifted` fields of the record are repeated beside its name, so that one path reads them in every branch.
     fn write_labelled(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
         out.push(b'{');
         for (label, record) in members_of(json)? {
@@ -102,6 +109,7 @@ impl Branch {
 }
 
 impl Members {
+    /// Converts an object. A renamed member is repeated under its other names, and the defaults of new fields follow.
     fn write(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
         out.push(b'{');
         for (name, value) in members_of(json)? {
@@ -142,6 +150,7 @@ impl ByteText {
 }
 
 /// The JSON of these members of an object.
+/// `None` if it is no object, or lacks one of them.
 fn named_members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> Option<[&'a str; N]> {
     let members = json.starts_with('{').then(|| members_of(json).ok())??;
     let mut found = [""; N];
@@ -151,6 +160,7 @@ fn named_members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> Option<
     Some(found)
 }
 
+/// The unscaled bytes and the scale of an object with the members `value` and `scale`.
 fn scaled_decimal(json: &str, bytes: ByteText) -> Option<(Vec<u8>, i32)> {
     let [value, scale] = named_members(json, ["value", "scale"])?;
     Some((bytes.decode(value)?, scale.parse().ok()?))
@@ -164,6 +174,8 @@ fn write_decimal(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) -> Result<(), S
     Ok(())
 }
 
+/// The ISO 8601 text of a count of days or of `unit_nanos`, or of Protobuf's object for a date or a time of day. `None`
+/// for any other JSON.
 fn time_of(json: &str, kind: Kind, unit_nanos: i64) -> Option<String> {
     if !json.starts_with('{') {
         return time_text(kind, json.parse().ok()?, unit_nanos);
@@ -177,6 +189,7 @@ fn time_of(json: &str, kind: Kind, unit_nanos: i64) -> Option<String> {
     }
     let [hours, minutes, seconds, nanos] = named_members(json, ["hours", "minutes", "seconds", "nanos"])?.map(integer);
     let seconds = hours? * 3600 + minutes? * 60 + seconds?;
+    // The count is in nanoseconds, so its unit is 1.
     time_text(kind, seconds.checked_mul(SECOND_NANOS)?.checked_add(nanos?)?, 1)
 }
 
@@ -184,11 +197,13 @@ fn time_of(json: &str, kind: Kind, unit_nanos: i64) -> Option<String> {
 fn write_duration(micros: i64, out: &mut Vec<u8>) {
     let sign = if micros < 0 { "-" } else { "" };
     out.extend_from_slice(format!("\"{sign}{}", (micros / 1_000_000).abs()).as_bytes());
+    // `write_fraction` takes nanoseconds.
     time::write_fraction((micros % 1_000_000).abs() * 1_000, out);
     out.extend_from_slice(b"s\"");
 }
 
 /// Connect writes a map whose keys are no strings as an array of pairs, or of objects with a key and a value.
+/// This converts one such entry, with the first of `parts` for its key and the second for its value.
 fn write_entry(parts: &[Conversion; 2], json: &str, out: &mut Vec<u8>) -> Result<(), String> {
     match json.as_bytes().first() {
         Some(b'[') => write_array(json, out, |index, item, out| parts[index.min(1)].write(item, out)),
@@ -197,6 +212,7 @@ fn write_entry(parts: &[Conversion; 2], json: &str, out: &mut Vec<u8>) -> Result
     }
 }
 
+/// Converts an object. `conversion` gets the name of each member.
 fn write_object<'a>(json: &str, out: &mut Vec<u8>, conversion: impl Fn(&str) -> &'a Conversion) -> Result<(), String> {
     out.push(b'{');
     for (name, value) in members_of(json)? {
@@ -206,6 +222,7 @@ fn write_object<'a>(json: &str, out: &mut Vec<u8>, conversion: impl Fn(&str) -> 
     Ok(())
 }
 
+/// Appends a member with a comma after it. `close` removes the last comma.
 fn write_member(name: &str, json: &str, conversion: &Conversion, out: &mut Vec<u8>) -> Result<(), String> {
     write_utf8_string(out, name);
     out.push(b':');
@@ -214,6 +231,7 @@ fn write_member(name: &str, json: &str, conversion: &Conversion, out: &mut Vec<u
     Ok(())
 }
 
+/// Converts an array. `write_item` gets the index and the JSON text of each item.
 fn write_array(
     json: &str,
     out: &mut Vec<u8>,
@@ -221,6 +239,8 @@ fn write_array(
 ) -> Result<(), String> {
     let reason = |error: formats::data::Error| error.to_string();
     let mut scanner = scanner(json);
+    // `open` and `more` consume a bracket or a comma, and return whether an item follows. `skip` returns the text of a
+    // value.
     let mut has_more = scanner.open(b']').map_err(reason)?;
     let mut index = 0;
 
@@ -235,11 +255,13 @@ fn write_array(
     Ok(())
 }
 
+/// Ends an object or an array, without the comma after its last part.
 fn close(bracket: u8, out: &mut Vec<u8>) {
     out.pop_if(|last| *last == b',');
     out.push(bracket);
 }
 
+/// The content of a JSON string. `None` for any other value.
 fn string(json: &str) -> Option<Cow<'_, str>> {
     json.starts_with('"').then(|| scanner(json).string().ok())?
 }

@@ -10,6 +10,7 @@ use crate::Value;
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     for (name, wanted) in [("greatest", Ordering::Greater), ("least", Ordering::Less)] {
+        // -1 allows any number of arguments.
         connection.create_scalar_function(name, -1, FLAGS, move |context| {
             let arguments = (0..context.len()).map(|index| Value::of_sql(context.get_raw(index)));
             extreme(arguments, wanted).map_err(|reason| failure(name, &reason))
@@ -18,6 +19,7 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
+/// The greatest or the least argument, as `wanted` says. It is null if all are.
 fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome {
     let mut best = Value::Null;
     let mut has_real = false;
@@ -29,6 +31,7 @@ fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome 
     }
     Ok(match best {
         // Otherwise `greatest(price, 1) / 2` would be a division of integers in some rows only.
+        // An integer that a double cannot hold exactly stays one.
         Value::Integer(integer) if has_real && integer.unsigned_abs() < 1 << f64::MANTISSA_DIGITS => {
             Value::Real(integer as f64)
         }
@@ -36,6 +39,7 @@ fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome 
     })
 }
 
+/// Texts that are times or durations compare by what they stand for. Values of different types are an error.
 fn compare(left: &Value, right: &Value) -> Result<Ordering, String> {
     match (left, right) {
         (Value::Text(left), Value::Text(right)) => Ok(crate::collation::compare(left, right)),

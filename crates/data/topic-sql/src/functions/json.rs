@@ -18,6 +18,7 @@ const INVALID_PATH: &str =
 const JSON_SUBTYPE: u32 = b'J' as u32;
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    // In a query that tolerates invalid values, these functions give null and a warning for a value that is not JSON.
     for name in ["->>", "json_extract"] {
         let session = session.clone();
         super::add_tolerant(connection, session.clone(), name, 2..=2, move |arguments| {
@@ -25,6 +26,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         })?;
     }
 
+    // `->` is registered directly, because its result carries the subtype.
     let session = session.clone();
     let flags = super::FLAGS | FunctionFlags::SQLITE_RESULT_SUBTYPE;
     connection.create_scalar_function("->", 2, flags, move |context| {
@@ -41,12 +43,14 @@ enum Step<'a> {
     Index(i64),
 }
 
+/// `->>`: the SQL value at a path, or null if the JSON lacks it.
 fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
     let json = json.text().unwrap_or_default();
     let found = find(validated(&json)?, path)?.map(|json| present(session, json)).transpose()?;
     let found = found.map(row::of_json).transpose();
     let found = found.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
     if let Value::Text(path) = path {
+        // The session records what each path has found, to warn after the run of one that no record has.
         session.paths.lock().add(path, found.as_ref());
     }
     Ok(found.unwrap_or(Value::Null))
@@ -57,6 +61,7 @@ fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
     let [json, path] = [0, 1].map(|index| Value::of_sql(context.get_raw(index)));
     let Some(text) = json.text().filter(|_| path != Value::Null) else { return Ok(Value::Null) };
 
+    // Text that is not strict JSON gets a second chance with SQLite's own parser.
     let standard;
     let whole = match validated(&text) {
         Ok(whole) => whole,
@@ -67,23 +72,27 @@ fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
     };
     let found = match (find(whole, &path), &path) {
         // As in SQLite, any text is at least the name of a member.
+        // So an invalid path without `$` only finds nothing.
         (Err(_), Value::Text(name)) if !name.starts_with('$') => None,
         (found, _) => found?.map(|json| present(session, json)).transpose()?,
     };
     if let Value::Text(path) = &path {
+        // Only the path's existence is recorded, for which a null stands. The type of the value does not matter for
+        // `->`.
         session.paths.lock().add(path, found.map(|_| &Value::Null));
     }
     Ok(found.map_or(Value::Null, |json| Value::Text(compact(json))))
 }
 
 /// The JSON that a path has found, unless it is only the placeholder for a value that a change event lacks.
+/// For a placeholder it fails, or gives null with a warning if the query tolerates invalid values.
 fn present<'a>(session: &Session, json: &'a str) -> Result<&'a str, String> {
     if !is_placeholder(json) {
         return Ok(json);
     }
     let message = format!("a path gives no real value: {LACKS_VALUE}");
     let (warning, json) = match &session.options {
-        // Such a connector keeps its output.
+        // A connector without `typed.json` keeps its output, so it gets the placeholder with a warning.
         options if options.has_untyped_json => (message, json),
         options if options.is_tolerant() => (format!("{message}. The query takes null for such values"), "null"),
         _ => return Err(format!("{message}. Skipping errors gives null for it")),
@@ -91,6 +100,7 @@ fn present<'a>(session: &Session, json: &'a str) -> Result<&'a str, String> {
     session.warn(warning).map(|()| json).map_err(|error| error.to_string())
 }
 
+/// The value as strict JSON, or `None` if SQLite rejects it too.
 /// SQLite's own functions also read JSON5 and its binary JSON.
 fn standardized(json: &Value) -> Option<String> {
     let convert = |plain: Connection| plain.query_row("SELECT json(?)", [json], |row| row.get::<_, String>(0));
@@ -102,17 +112,19 @@ pub(crate) fn is_json(text: &str) -> bool {
     validated(text).is_ok() || standardized(&Value::Text(text.to_owned())).is_some()
 }
 
+/// The text without the white space around it, if it is strict JSON.
 fn validated(json: &str) -> Result<&str, String> {
     let mut scanner = Scanner::new(json, Syntax::Strict, MAX_DEPTH);
     let whole = scanner.skip().and_then(|whole| scanner.finish().map(|()| whole.trim_start()));
     whole.map_err(|error| format!("a value is not JSON: {error}"))
 }
 
-/// `json` is valid.
+/// The JSON text at an index or a path. It is `None` if the valid `json` lacks it, and an error if the path is invalid.
 fn find<'a>(json: &'a str, path: &Value) -> Result<Option<&'a str>, String> {
     Ok(match path {
         Value::Integer(index) => follow(json, &Step::Index(*index)),
         // As in SQLite, a plain name may have dots or spaces.
+        // So the whole text is tried as a member's name before it is parsed as a path.
         Value::Text(path) => match follow(json, &Step::Member(path)) {
             Some(found) => Some(found),
             None => steps(path).ok_or(INVALID_PATH)?.iter().try_fold(json, |json, step| follow(json, step)),
@@ -121,7 +133,7 @@ fn find<'a>(json: &'a str, path: &Value) -> Result<Option<&'a str>, String> {
     })
 }
 
-/// `json` is valid.
+/// Removes the white space outside of strings. `json` is valid.
 fn compact(json: &str) -> String {
     let mut is_in_string = false;
     let mut is_escaped = false;
@@ -134,8 +146,10 @@ fn compact(json: &str) -> String {
 }
 
 /// The paths of filters, and those of SQLite, which start with `$`.
+/// `None` for an invalid path.
 fn steps(path: &str) -> Option<Vec<Step<'_>>> {
     let mut rest =
+        // A `$` that starts a longer name, such as `$id`, belongs to that name.
         path.strip_prefix('$').filter(|rest| rest.is_empty() || rest.starts_with(['.', '['])).unwrap_or(path);
     let mut steps = Vec::new();
     while !rest.is_empty() {
@@ -146,6 +160,7 @@ fn steps(path: &str) -> Option<Vec<Step<'_>>> {
             quoted.split_once('"').map(|(name, after)| (Step::Member(name), after))?
         } else if let Some(bracketed) = start.strip_prefix('[') {
             let (index, after) = bracketed.split_once(']')?;
+            // SQLite writes the last item as `[#-1]`.
             (Step::Index(index.trim_start_matches('#').parse().ok()?), after)
         } else {
             let (name, after) = start.split_at(start.find(['.', '[']).unwrap_or(start.len()));
@@ -157,6 +172,7 @@ fn steps(path: &str) -> Option<Vec<Step<'_>>> {
     Some(steps)
 }
 
+/// The JSON text after one step, or `None` if there is no such member or item.
 /// `json` is valid. Of a repeated member the last counts, as in a column.
 fn follow<'a>(json: &'a str, step: &Step<'_>) -> Option<&'a str> {
     match step {

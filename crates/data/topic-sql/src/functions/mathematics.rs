@@ -29,6 +29,8 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         ("radians", f64::to_radians),
         ("degrees", f64::to_degrees),
     ];
+    // With `add_tolerant`, a value outside of the domain gives null and a warning if the query tolerates invalid
+    // values. The range is the allowed numbers of arguments.
     for (name, function) in unary {
         super::add_tolerant(connection, session.clone(), name, 1..=1, move |arguments| {
             defined(function(real(&arguments[0])?))
@@ -51,6 +53,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     })
 }
 
+/// Turns NaN into an error. The words "a value is not" mark it as one that a tolerant query replaces with null.
 fn defined(real: f64) -> Outcome {
     if real.is_nan() {
         Err("a value is not in its domain, so the result is not defined".to_owned())
@@ -59,11 +62,13 @@ fn defined(real: f64) -> Outcome {
     }
 }
 
+/// `log(BASE, X)`.
 fn logarithm(arguments: &[Value]) -> Outcome {
     let base = real(&arguments[0])?;
     if base <= 0.0 || base == 1.0 {
         return Err("the base must be positive, and not 1".to_owned());
     }
+    // The rounding removes the error of the division, so that a power of the base gives a whole number.
     defined(numbers::to_15_digits(real(&arguments[1])?.log10() / base.log10()))
 }
 
@@ -75,10 +80,12 @@ fn remainder(arguments: &[Value]) -> Outcome {
         return Ok(Value::Null);
     }
     if let (Value::Integer(dividend), Value::Integer(divisor)) = (&dividend, &divisor) {
+        // Only the lowest integer with -1 wraps, and its remainder is 0.
         return Ok(Value::Integer(dividend.wrapping_rem(*divisor)));
     }
     let dividend = real(&dividend)?;
     let divisor = real(&divisor)?;
+    // Amounts, which have few decimal places, get an exact decimal remainder.
     defined(numbers::remainder_of_amounts(dividend, divisor).unwrap_or(dividend % divisor))
 }
 

@@ -31,8 +31,10 @@ const INVALID_VALUE: &str = "a value is not";
 /// The result, or why there is none.
 type Outcome = Result<Value, String>;
 
+/// Adds all functions to a query's connection. Their warnings go to `session`.
 pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     let shared = session.clone();
+    // The statement's `try_cast(x AS TYPE)` has been rewritten to two arguments, the second of which names the type.
     add(connection, "try_cast", 2..=2, move |arguments| {
         let cast = crate::guards::try_cast(&arguments[0], &arguments[1])?;
         if matches!(cast, Value::Integer(_)) && crate::guards::has_fraction(&arguments[0]) {
@@ -41,6 +43,7 @@ pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         }
         Ok(cast)
     })?;
+
     json::register(connection, session)?;
     numbers::register(connection, session)?;
     mathematics::register(connection, session)?;
@@ -84,10 +87,12 @@ fn add_tolerant(
     add(connection, name, counts, move |arguments| tolerated(&session, name, function(arguments)))
 }
 
+/// Replaces the error for an invalid value with null and a warning, if the query tolerates such values. A mistake in
+/// the statement stays an error.
 fn tolerated(session: &Session, name: &str, outcome: Outcome) -> Outcome {
     match outcome {
         Err(reason) if session.options.is_tolerant() && reason.contains(INVALID_VALUE) => {
-            // The rest of a reason can differ for each value.
+            // The rest of a reason can differ for each value, and the session reports each different text once.
             let summary = reason.split(": ").next().unwrap_or_default();
             let warning = format!("{name}: {summary}. The query takes null for such values");
             session.warn(warning).map(|()| Value::Null).map_err(|error| error.to_string())

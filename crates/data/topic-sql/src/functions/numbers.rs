@@ -15,12 +15,13 @@ use crate::Value;
 use crate::session::Session;
 
 const AMOUNT_PLACES: u32 = 8;
-/// The units of an exact total in 1.
+/// Exact totals count *units* of the eighth decimal place. This is their number in 1.
 const UNITS: i128 = 10_i128.pow(AMOUNT_PLACES);
 /// A double below this has at most 14 digits with eight places.
 const SMALL_AMOUNT: f64 = 1e6;
-/// The digits from this value on use all of a double, and the places that they may have as an amount.
+/// Shortest digits of at least this value are 15 or more, and so use all of a double.
 const LONG_DIGITS: i128 = 10_i128.pow(f64::DIGITS - 1);
+/// The most decimal places that such a number may have as an amount.
 const LONG_AMOUNT_PLACES: i64 = 4;
 const NOT_A_NUMBER: &str = "a value is not a number";
 
@@ -28,6 +29,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     for name in ["sum", "avg", "total"] {
         connection.create_window_function(name, 1, FLAGS, Sum { name, session: session.clone() })?;
     }
+    // The range is the allowed numbers of arguments.
     super::add(connection, "round", 1..=2, |arguments| round(arguments, Rounding::Nearest))?;
     super::add(connection, "trunc", 1..=2, |arguments| round(arguments, Rounding::TowardZero))?;
 
@@ -44,6 +46,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
 }
 
 /// A number, or text that is one. SQLite would take other text as 0.
+/// Text that a double would round is an error too.
 pub(super) fn number(value: ValueRef<'_>) -> Outcome {
     match Value::of_sql(value) {
         Value::Text(text) => {
@@ -68,6 +71,7 @@ pub(super) fn real(value: &Value) -> Result<f64, String> {
     }
 }
 
+/// Rounds to 15 significant digits, which every double has exactly. A number that would overflow stays as it is.
 pub(crate) fn to_15_digits(real: f64) -> f64 {
     format!("{real:.14e}").parse().ok().filter(|rounded: &f64| rounded.is_finite()).unwrap_or(real)
 }
@@ -91,6 +95,7 @@ fn shortest_digits(real: f64) -> Option<(i128, i64)> {
     Some((format!("{sign}{digits}").parse().ok()?, exponent))
 }
 
+/// The double that is nearest to `digits × 10^exponent`. Parsing rounds only once, unlike a multiplication.
 fn of_digits(digits: i128, exponent: i64) -> f64 {
     format!("{digits}e{exponent}").parse().unwrap_or(f64::INFINITY)
 }
@@ -106,19 +111,22 @@ enum Rounding {
 fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
     let places = match arguments.get(1) {
         None => 0,
+        // A double's decimal exponent is within these limits, so further places change nothing.
         Some(Value::Integer(places)) => (*places).clamp(-400, 400),
         Some(_) => return Err("the number of places must be an integer".to_owned()),
     };
     let value = number(arguments[0].as_sql())?;
     let parts = match value {
         Value::Integer(integer) => Some((integer.into(), 0)),
-        // The places that are asked for reach beyond the 15th digit.
+        // The places that are asked for reach beyond the 15th digit, so those digits must not be removed as noise.
         Value::Real(real) if real.abs() * 10_f64.powi(places as i32) >= 1e15 => shortest_digits(real),
         Value::Real(real) => shortest_digits(without_noise(real)),
         _ => None,
     };
+    // An infinity has no digits, and stays as it is.
     let Some((digits, exponent)) = parts else { return Ok(value) };
 
+    // The number of digits to drop. No value has 30, so the limit only keeps the power of ten from overflowing.
     let dropped = (-places - exponent).clamp(0, 30);
     let divisor = 10_i128.pow(dropped as u32);
     let half = if rounding == Rounding::Nearest { divisor / 2 } else { 0 };
@@ -132,7 +140,9 @@ fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
 }
 
 /// The units of an amount. A computed one may be off beyond its 15th digit.
+/// `None` for any other number.
 fn amount_units(real: f64) -> Option<i128> {
+    // The fast path needs no text: a small number is an amount if its units give exactly the same double again.
     let units = (real * UNITS as f64).round();
     if real.abs() < SMALL_AMOUNT && units / UNITS as f64 == real {
         return Some(units as i128);
@@ -172,6 +182,7 @@ impl Operation {
         let (approximate, places) = match self {
             Operation::Add => (left + right, AMOUNT_PLACES),
             Operation::Subtract => (left - right, AMOUNT_PLACES),
+            // The product of two counts of units has twice their places.
             Operation::Multiply => (left * right, 2 * AMOUNT_PLACES),
         };
         let units = amount_units(left).zip(amount_units(right)).and_then(|(left, right)| self.of_integers(left, right));
@@ -185,6 +196,7 @@ struct Sum {
     session: Arc<Session>,
 }
 
+/// The state of a sum. Amounts and integers are added exactly, and the other numbers apart from them.
 #[derive(Default)]
 struct Total {
     /// The number of values, of those that are not integers, and of those that are not amounts.
@@ -207,6 +219,7 @@ impl Total {
                 self.reals += i64::from(sign);
                 amount_units(real).unwrap_or_else(|| self.add_other(real * f64::from(sign), sign))
             }
+            // Only null is left, which a sum skips.
             _ => return Ok(()),
         };
         self.count += i64::from(sign);
@@ -228,11 +241,15 @@ impl Total {
         0
     }
 
+    /// The total of all values as a double.
     fn approximate(&self) -> f64 {
+        // Once all other numbers have left a window, what remains of their sum is only rounding error.
         let others = if self.others > 0 { self.other_sum + self.other_error } else { 0.0 };
         of_digits(self.amount_units, -i64::from(AMOUNT_PLACES)) + others
     }
 
+    /// The result of `sum`: an integer if all values were, and else a double. A total of amounts fails rather than be
+    /// rounded.
     fn sum(&self) -> Outcome {
         if self.reals == 0 {
             let total = i64::try_from(self.amount_units / UNITS);
@@ -249,7 +266,9 @@ impl Total {
 }
 
 impl Sum {
+    /// Adds the row's argument to `total`, or removes it if `sign` is -1.
     fn change(&self, context: &Context<'_>, total: &mut Total, sign: i8) -> rusqlite::Result<()> {
+        // `total` never overflows, so it adds everything as doubles. It has no use for the returned units.
         if self.name == "total" {
             let value = Value::of_sql(context.get_raw(0));
             if value != Value::Null {
@@ -258,12 +277,14 @@ impl Sum {
             return Ok(());
         }
         if let ValueRef::Real(real) = context.get_raw(0) {
+            // SQLite turns an integer that overflows into a double, which gets a warning.
             self.session.check_magnitude(real).map_err(|error| self.session.fail(error))?;
         }
         let added = number(context.get_raw(0)).and_then(|value| total.add(value, sign));
         added.map_err(|reason| failure(self.name, &reason))
     }
 
+    /// `total` is `None` for a group without rows. Without values, the function `total` gives 0.0, and the others null.
     fn result(&self, total: Option<&Total>) -> rusqlite::Result<Value> {
         if self.name == "total" {
             return Ok(Value::Real(total.map_or(0.0, Total::approximate)));

@@ -26,6 +26,8 @@ const WORK_PER_SECOND: f64 = 5e9;
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     type Function = fn(&Patterns, &[Value]) -> Outcome;
+    // Each function has the allowed numbers of its arguments. For `TEXT REGEXP PATTERN`, SQLite passes the pattern
+    // first.
     let functions: [(&str, _, Function); 7] = [
         ("regexp", 2..=2, |patterns, arguments| patterns.matches(&arguments[1], &arguments[0], Flags::default())),
         ("regexp_like", 2..=3, Patterns::like),
@@ -53,11 +55,13 @@ struct Flags {
 
 impl Flags {
     /// Only the letters that mean the same in PostgreSQL and DuckDB.
+    /// `may_replace_all` allows the flag `g`, which only `regexp_replace` has.
     fn parse(letters: Option<&Value>, may_replace_all: bool) -> Result<Flags, String> {
         let mut flags = Flags::default();
         let Some(letters) = letters else { return Ok(flags) };
         for letter in text(letters)?.chars() {
             match letter {
+                // `c` is case-sensitive, and the last of the two letters counts.
                 'c' | 'i' => flags.ignores_case = letter == 'i',
                 's' => flags.dot_matches_newline = true,
                 'g' if may_replace_all => flags.replaces_all = true,
@@ -74,12 +78,14 @@ impl Flags {
 
 struct Compiled {
     regex: Regex,
+    /// The first of `SIZE_LIMITS` that the pattern fits. It stands in for the pattern's size.
     size_limit: usize,
 }
 
 #[derive(Default)]
 struct Cache {
     patterns: HashMap<(String, Flags), Arc<Compiled>>,
+    /// Counts the patterns against the query's heap limit until it is dropped.
     memory: Reservation,
 }
 
@@ -89,6 +95,7 @@ struct Patterns {
 }
 
 impl Patterns {
+    /// `regexp_like(TEXT, PATTERN [, FLAGS])`.
     fn like(&self, arguments: &[Value]) -> Outcome {
         self.matches(&arguments[0], &arguments[1], Flags::parse(arguments.get(2), false)?)
     }
@@ -103,6 +110,8 @@ impl Patterns {
         Ok(Value::Boolean(self.prepare(pattern, flags, &input)?.regex.is_match(&input)))
     }
 
+    /// `regexp_extract(TEXT, PATTERN [, GROUP [, FLAGS]])`. The group 0 is the whole match, and no match gives empty
+    /// text.
     fn extract(&self, arguments: &[Value]) -> Outcome {
         let input = text(&arguments[0])?;
         let regex = &self.prepare(&arguments[1], Flags::parse(arguments.get(3), false)?, &input)?.regex;
@@ -116,12 +125,14 @@ impl Patterns {
         Ok(Value::Text(found.map_or("", |found| found.as_str()).to_owned()))
     }
 
+    /// `regexp_substr(TEXT, PATTERN)`. No match gives null.
     fn substr(&self, arguments: &[Value]) -> Outcome {
         let input = text(&arguments[0])?;
         let found = self.prepare(&arguments[1], Flags::default(), &input)?.regex.find(&input);
         Ok(found.map_or(Value::Null, |found| Value::Text(found.as_str().to_owned())))
     }
 
+    /// `regexp_replace(TEXT, PATTERN, REPLACEMENT [, FLAGS])`. It replaces the first match, or all with the flag `g`.
     fn replace(&self, arguments: &[Value]) -> Outcome {
         let input = text(&arguments[0])?;
         let flags = Flags::parse(arguments.get(3), true)?;
@@ -131,12 +142,13 @@ impl Patterns {
         let limits = &self.session.options.limits;
 
         let mut result = String::new();
-        let mut copied = 0;
+        let mut copied_end = 0;
         for groups in regex.captures_iter(&input).take(if flags.replaces_all { usize::MAX } else { 1 }) {
+            // SQLite cannot interrupt a function, so the loop checks the query's time limit and cancellation itself.
             self.session.check().map_err(|error| self.stop(error))?;
             let found = groups.get_match();
-            result.push_str(&input[copied..found.start()]);
-            copied = found.end();
+            result.push_str(&input[copied_end..found.start()]);
+            copied_end = found.end();
             for part in &parts {
                 result.push_str(match part {
                     Part::Literal(literal) => literal,
@@ -147,7 +159,7 @@ impl Patterns {
                 }
             }
         }
-        result.push_str(&input[copied..]);
+        result.push_str(&input[copied_end..]);
         Ok(Value::Text(result))
     }
 
@@ -165,6 +177,7 @@ impl Patterns {
         Ok(compiled)
     }
 
+    /// The compiled pattern for this text and these flags. A full cache is emptied, which also releases its memory.
     fn cached(&self, key: (String, Flags)) -> Result<Arc<Compiled>, String> {
         let mut cache = self.cache.lock();
         if let Some(compiled) = cache.patterns.get(&key) {
@@ -176,6 +189,7 @@ impl Patterns {
         if cache.memory.bytes() + bytes > CACHE_BYTES {
             *cache = Cache::default();
         }
+        // `grow` returns false if the query's heap limit does not allow it.
         if !cache.memory.grow(bytes) {
             let message = "the query needs more than its limit of memory for computed values and regular expressions";
             return Err(self.stop(Error::new(ErrorKind::Memory, message)));
@@ -185,14 +199,16 @@ impl Patterns {
     }
 
     /// Makes the query end with this error, and its kind.
+    /// SQLite passes on only the text of a function's error, so the session keeps the original.
     fn stop(&self, error: Error) -> String {
         self.session.fail(error).to_string()
     }
 }
 
+/// Compiles a pattern with the lowest of `SIZE_LIMITS` that it fits.
 fn compile(pattern: &str, flags: Flags) -> Result<Compiled, String> {
     if flags.matches_whole_text {
-        // An unbalanced pattern such as `a)(b` would become valid inside the group.
+        // An unbalanced pattern such as `a)(b` would become valid inside the group, so it is first compiled alone.
         let flags = Flags { matches_whole_text: false, ..flags };
         return compile(pattern, flags).and_then(|_| compile(&format!(r"\A(?:{pattern})\z"), flags));
     }
@@ -222,7 +238,9 @@ enum Part<'a> {
     Group(usize),
 }
 
+/// Splits a replacement into literal text and references to groups. `\&` and `\0` are the whole match.
 /// `groups` counts the whole match as one. DuckDB ignores a replacement with a mistake, and replaces nothing.
+/// Here a mistake is an error.
 fn replacement_parts(mut replacement: &str, groups: usize) -> Result<Vec<Part<'_>>, String> {
     let mut parts = Vec::new();
     while let Some((literal, rest)) = replacement.split_once('\\') {

@@ -15,6 +15,7 @@ const MAX_INSERTIONS: usize = 64;
 const INFINITE: &str = "a value is infinite";
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    // Each has its name, its number of arguments, and whether it interpolates between two values.
     let percentiles = [
         ("median", 1, true),
         ("percentile_cont", 2, true),
@@ -57,6 +58,8 @@ impl Number {
 
     /// Orders by value. It tells apart all numbers that differ, and an integer from a double.
     pub(super) fn compare(&self, other: &Number) -> Ordering {
+        // Beyond 53 bits, different integers have the same double, so a tie is decided exactly. The flag puts an
+        // integer before an equal double.
         let exact = |number: &Number| match *number {
             Number::Integer(integer) => (i128::from(integer), false),
             Number::Real(real) => (real as i128, true),
@@ -84,12 +87,16 @@ struct Values {
     numbers: Vec<Number>,
     /// How many at the start are in order.
     sorted: usize,
+    /// Counts the values against the query's heap limit.
     memory: Reservation,
+    /// The wanted percentile, from 0 to 1. It is `None` before the first row.
     fraction: Option<f64>,
 }
 
 impl Values {
+    /// Appends a value. Beyond the query's heap limit, it fails with SQLite's own error for that.
     fn push(&mut self, number: Number) -> rusqlite::Result<()> {
+        // The vector grows by a quarter, and by exactly what was reserved, so that the count of its memory is right.
         if self.numbers.len() == self.numbers.capacity() {
             let more = (self.numbers.len() / 4).max(16);
             if !self.memory.grow(more * size_of::<Number>()) {
@@ -114,6 +121,7 @@ impl Values {
         self.sorted = self.numbers.len();
     }
 
+    /// Removes a value that leaves a window.
     fn remove(&mut self, number: Number) {
         self.sort();
         // It is missing only if its expression gives another value each time, as `random()` does.
@@ -128,10 +136,13 @@ impl Values {
         if self.sorted == self.numbers.len() {
             return self.numbers[position];
         }
+        // The selection reorders the values, so none is known to be sorted afterwards.
         self.sorted = 0;
         *self.numbers.select_nth_unstable_by(position, Number::compare).1
     }
 
+    /// The value at `fraction`, or null without values. Unless it `interpolates`, it is the first value at or above
+    /// that fraction.
     fn percentile(&mut self, interpolates: bool) -> Value {
         let count = self.numbers.len();
         let Some(fraction) = self.fraction.filter(|_| count > 0) else { return Value::Null };
@@ -151,13 +162,16 @@ impl Values {
             return Value::Real(lower);
         }
         // The difference between two positions has their rounding errors, but fewer digits.
+        // So the weight is rounded to 12 places.
         let weight = (position.fract() * 1e12).round() / 1e12;
         Value::Real(without_noise(lower * (1.0 - weight) + upper * weight))
     }
 }
 
 impl Percentile {
+    /// The row's fraction. `earlier` is that of the group's previous rows.
     fn fraction(context: &Context<'_>, earlier: Option<f64>) -> Result<f64, String> {
+        // Only `median` has one argument.
         if context.len() == 1 {
             return Ok(0.5);
         }
@@ -223,6 +237,7 @@ impl Wide {
 
     fn times(self, other: Wide) -> Wide {
         let high = self.high * other.high;
+        // The fused multiply-add gives the exact rounding error of `high`.
         Wide::sum(high, self.high.mul_add(other.high, -high) + self.high * other.low + self.low * other.high)
     }
 
@@ -234,6 +249,7 @@ impl Wide {
 /// A variance, or a standard deviation.
 struct Spread {
     name: &'static str,
+    /// Whether the values are a sample, whose variance divides by one less than their count.
     is_sample: bool,
     takes_root: bool,
 }
@@ -253,6 +269,7 @@ struct Moments {
 
 impl Moments {
     fn add(&mut self, value: f64) {
+        // The first value, also of a window that has become empty, is the origin of the distances.
         if self.count == 0 {
             *self = Moments { origin: value, ..Moments::default() };
         }
@@ -269,15 +286,19 @@ impl Moments {
         self.squares = self.squares.plus(distance.times(distance).scaled(sign.into()));
     }
 
+    /// `None` without values, or for a sample of one.
     fn variance(&self, is_sample: bool) -> Option<f64> {
         let divisor = self.count - i64::from(is_sample);
         if divisor <= 0 {
             return None;
         }
+        // A window loses its oldest values first, so all that remain are equal.
         if self.repeats >= self.count {
             return Some(0.0);
         }
         let count = self.count as f64;
+        // The count times the sum of squares, minus the squared sum. The two nearly cancel, so they need the wide
+        // precision.
         let spread = self.squares.scaled(count).plus(self.sum.times(self.sum).scaled(-1.0));
         Some(spread.high / (count * divisor as f64))
     }
@@ -288,6 +309,7 @@ impl Spread {
         match moments.and_then(|moments| moments.variance(self.is_sample)) {
             None => Ok(Value::Null),
             Some(variance) if !variance.is_finite() => Err(failure(self.name, "the values are too far apart")),
+            // Rounding can leave a variance just below 0.
             Some(variance) if self.takes_root => Ok(Value::Real(variance.max(0.0).sqrt())),
             Some(variance) => Ok(Value::Real(variance.max(0.0))),
         }

@@ -11,6 +11,8 @@ use crate::conversion::ByteText;
 use crate::session::Session;
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    // With `add_tolerant`, an invalid value gives null and a warning if the query tolerates such values. The range is
+    // the allowed numbers of arguments.
     super::add_tolerant(connection, session.clone(), "from_base64", 1..=1, |arguments| {
         let bytes = ByteText::Base64.decode_text(&text(&arguments[0])?);
         bytes.map(Value::Bytes).ok_or_else(|| "a value is not in Base64".to_owned())
@@ -37,7 +39,7 @@ fn split_part(arguments: &[Value]) -> Outcome {
     };
 
     let parts = || input.splitn(if separator.is_empty() { 1 } else { usize::MAX }, &*separator);
-    // A search from the end would find other parts if separators overlap.
+    // A search from the end would find other parts if separators overlap, so a negative number counts the parts first.
     let index = if number > 0 { number - 1 } else { parts().count() as i64 + number };
     let part = usize::try_from(index).ok().and_then(|index| parts().nth(index));
     Ok(Value::Text(part.unwrap_or("").to_owned()))

@@ -1,4 +1,6 @@
 //! Times and durations. A *time* is milliseconds since 1970, as in `_timestamp`, or text in ISO 8601.
+//!
+//! A *standing* query runs again after each *step* of time, over the records of its *window*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,12 +36,16 @@ pub(crate) const NOT_A_TIME: &str =
 const BUILT_IN: [(&str, usize); 6] =
     [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
 
+/// Adds the collation and the functions of times. Each range is the allowed numbers of arguments. With `add_tolerant`,
+/// an invalid value gives null and a warning if the query tolerates such values.
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     connection.create_collation(TIME_COLLATION, crate::collation::compare)?;
 
     let shared = session.clone();
     super::add(connection, "ago", 1..=1, move |arguments| {
         let age_ms = duration_ms(&arguments[0])?;
+        // `max_age_ms` is the length of a standing query's window, and `now_ms` its end. For another query, `now_ms` is
+        // its start.
         if age_ms > shared.max_age_ms.load(Relaxed) {
             let warning = "ago reaches back before the window, whose records are the only ones that a step reads; \
                            to count older ones, make the window longer";
@@ -61,6 +67,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         let zone = zone(arguments.get(1))?;
         let time = time(&arguments[0], &zone)?;
         Ok(Value::Text(match arguments.len() {
+            // Without a zone, the text is in UTC and ends in `Z`.
             1 => format!("{time:.3}"),
             _ => format!("{:.3}", time.display_with_offset(zone.to_offset(time))),
         }))
@@ -87,12 +94,15 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         let plain = plain.clone();
         let session = session.clone();
         super::add(connection, keyword, 0..=0, move |_| {
+            // The time `now` is the argument 0, and `in_zone` replaces it with the query's present.
             built_in(&plain.lock(), name, 0, in_zone(&session, name, 0, &[Value::Text("now".to_owned())])?)
         })?;
     }
 
+    // These wrap SQLite's own functions, so that they also take milliseconds and zones.
     for (name, position) in BUILT_IN {
         let plain = plain.clone();
+        // Up to five arguments can follow the time: a zone and modifiers.
         let counts = position as i32 + 1..=position as i32 + 6;
         let session = session.clone();
         super::add_tolerant(connection, session.clone(), name, counts, move |arguments| {
@@ -124,6 +134,7 @@ fn written_time(text: &str) -> Option<WrittenTime> {
     })
 }
 
+/// Warns of a number that looks like days or seconds since 1970, because it is read as milliseconds.
 fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
     let remedy = match value {
         Value::Integer(number) if LIKELY_DAYS.contains(number) => "days by 86400000",
@@ -135,6 +146,7 @@ fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
     session.warn(warning).map_err(|error| error.to_string())
 }
 
+/// Warns of a time of day without an offset that is given with a zone, because it is read as local to that zone.
 /// Text without an offset is often UTC, and then the zone was meant to convert it.
 fn warn_of_local_text(session: &Session, name: &str, value: &Value, zone: Option<&Value>) -> Result<(), String> {
     let (Value::Text(text), Some(Value::Text(zone))) = (value, zone) else { return Ok(()) };
@@ -150,6 +162,8 @@ fn warn_of_local_text(session: &Session, name: &str, value: &Value, zone: Option
 }
 
 /// Applies a zone that follows the time. SQLite's functions know only UTC, so they get the zone's clock as if it were.
+/// `position` is that of the time. The returned arguments lack the zone, and have the query's present in place of
+/// `now`.
 fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) -> Result<Vec<Value>, String> {
     let mut arguments = arguments.to_vec();
     // As for `ago`, the present of a standing query is the end of its window.
@@ -157,6 +171,7 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
         let now = time(&Value::Integer(session.now_ms.load(Relaxed)), &TimeZone::UTC)?;
         arguments[position] = Value::Text(now.to_string());
     }
+    // These give a number that identifies the instant, so shifting the time to a zone's clock would falsify it.
     let is_instant = ["julianday", "unixepoch"].contains(&name) || arguments[0] == Value::Text("%s".to_owned());
     // SQLite's modifiers are in lower case, or start with a number.
     let is_zone = |text: &str| text.contains('/') || text == "UTC";
@@ -185,20 +200,25 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
 /// Whether SQLite would take a time as a Julian day before the year 1. Such an integer rather counts days since 1970.
 fn is_before_calendar(time_and_modifiers: &[Value]) -> bool {
     let is_small = matches!(time_and_modifiers[0], Value::Integer(number) if number < FIRST_JULIAN_DAY);
+    // With one of these modifiers, the statement says itself what the number counts.
     let is_unit = |text: &str| ["unixepoch", "auto", "julianday"].contains(&text);
     is_small && !matches!(time_and_modifiers.get(1), Some(Value::Text(text)) if is_unit(text))
 }
 
 /// Whether a text ends in an offset other than that of UTC.
 fn has_offset(text: &str) -> bool {
+    // The search starts after the first colon, which skips the dashes of the date.
     let offset = text.split_once(':').and_then(|(_, rest)| rest.rsplit_once(['+', '-']));
     offset.is_some_and(|(_, digits)| digits.contains(|digit: char| matches!(digit, '1'..='9')))
 }
 
 /// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
+/// So milliseconds are passed as text, and null becomes an error. `plain` is a connection on which the function is not
+/// replaced, and `position` is that of the time.
 fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<Value>) -> Outcome {
+    // With one of these modifiers, the statement says itself what the number counts.
     let has_unit =
-        matches!(arguments.get(position + 1), Some(Value::Text(it)) if ["unixepoch", "auto"].contains(&&**it));
+        matches!(arguments.get(position + 1), Some(Value::Text(unit)) if ["unixepoch", "auto"].contains(&&**unit));
     let is_milliseconds = match arguments[position] {
         Value::Integer(number) => is_beyond_seconds(number as f64),
         Value::Real(number) => is_beyond_seconds(number),
@@ -232,6 +252,7 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
 /// What is wrong with arguments that other databases accept. `position` is that of the time.
 fn mistake(position: usize, arguments: &[Value]) -> Option<&'static str> {
     let has = |index: usize, part: &str| matches!(&arguments[index], Value::Text(text) if text.contains(part));
+    // Only `strftime` has its time after another argument, which is the format.
     if position > 0 && has(position, "%") && !has(0, "%") {
         return Some("the format comes first, as in strftime('%H', TIME)");
     }
@@ -243,11 +264,14 @@ fn mistake(position: usize, arguments: &[Value]) -> Option<&'static str> {
 }
 
 /// Without the modifier `floor`, SQLite takes a month before March 31 to be March 3.
+/// So it is inserted after each shift by months or years, unless the statement has `floor` or `ceiling` there.
 fn end_months_at_their_last_day(arguments: &mut Vec<Value>, first_modifier: usize) {
     let modifier = |value: Option<&Value>| value.and_then(Value::text).unwrap_or_default().to_ascii_lowercase();
+    // The loop goes backwards, so that an insertion does not move the modifiers that are still to come.
     for position in (first_modifier..arguments.len()).rev() {
         let own = modifier(arguments.get(position));
         let unit = own.strip_suffix('s').unwrap_or(&own);
+        // `start of month` ends like a shift, and is none.
         let is_shift = !own.starts_with("start") && (unit.ends_with(" month") || unit.ends_with(" year"));
         if is_shift && !["floor", "ceiling"].contains(&modifier(arguments.get(position + 1)).as_str()) {
             arguments.insert(position + 1, Value::Text("floor".to_owned()));
@@ -267,11 +291,13 @@ fn duration(value: &Value) -> Outcome {
     })
 }
 
+/// A length as the configuration writes it, such as `15m`. It cannot be negative.
 fn duration_ms(value: &Value) -> Result<i64, String> {
     let parsed = if let Value::Text(text) = value { config::units::duration_ms(text) } else { None };
     parsed.filter(|ms| *ms >= 0).ok_or_else(|| "expected a duration such as '500ms', '15m', '1h30m' or '7d'".to_owned())
 }
 
+/// The zone with this name or offset. Without an argument, it is UTC.
 fn zone(name: Option<&Value>) -> Result<TimeZone, String> {
     let Some(name) = name.and_then(Value::text) else { return Ok(TimeZone::UTC) };
     jiff::fmt::temporal::DateTimeParser::new()
@@ -286,6 +312,7 @@ fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
         Value::Real(ms) => Timestamp::from_millisecond(ms.floor() as i64).ok(),
         Value::Text(text) => written_time(text).and_then(|written| {
             let time = Timestamp::from_nanosecond(written.nanos).ok()?;
+            // Without a zone, `time` has the text's clock as if it were UTC.
             if written.has_zone { Some(time) } else { zone.to_timestamp(Offset::UTC.to_datetime(time)).ok() }
         }),
         _ => None,
@@ -324,6 +351,7 @@ fn start_of_months(months: i8, arguments: &[Value]) -> Outcome {
     let local = zone.to_datetime(time(&arguments[1], &zone)?);
     let first_month = local.month() - (local.month() - 1) % months;
     let start = Date::new(local.year(), first_month, 1).and_then(|day| zone.to_timestamp(day.at(0, 0, 0, 0)));
+    // The start of a month needs no digits of a fraction (0).
     Ok(start_as_text(start.map_err(|_| NOT_A_TIME)?, 0, arguments.get(2).map(|_| &zone)))
 }
 
@@ -333,6 +361,7 @@ fn start_of_interval(length_ms: i64, arguments: &[Value]) -> Outcome {
     let zone = zone(arguments.get(2))?;
     let time = time(&arguments[1], &zone)?;
 
+    // `local_ms` is the zone's clock as if it were UTC, in which the intervals are aligned.
     let offset = zone.to_offset(time);
     let local_ms = time.as_nanosecond().div_euclid(1_000_000) as i64 + i64::from(offset.seconds()) * 1_000;
     let origin_ms = if length_ms % (7 * DAY_MS) == 0 { FIRST_MONDAY_MS } else { 0 };
@@ -350,6 +379,7 @@ fn start_of_interval(length_ms: i64, arguments: &[Value]) -> Outcome {
     Ok(start_as_text(start, digits, arguments.get(2).map(|_| &zone)))
 }
 
+/// ISO 8601 with `digits` places of a second. It ends in `Z`, or in the offset of a given zone.
 fn start_as_text(start: Timestamp, digits: usize, zone: Option<&TimeZone>) -> Value {
     Value::Text(match zone {
         None => format!("{start:.digits$}"),

@@ -1,4 +1,7 @@
 //! The guards of `=` and `IN`, for values that mean the same and have different types.
+//!
+//! A *guard* is a call that checks each value of an operand while the query runs, and a `Side` describes that operand.
+//! To *reject* a value fails the query with `Failed`, or only warns if the query tolerates invalid values.
 
 use rusqlite::types::ValueRef;
 
@@ -9,11 +12,14 @@ use crate::Value;
 use crate::units::Unit;
 
 impl Check<'_> {
+    /// Returns the literal that means the same as `value`, so that SQLite finds the two equal. `None` passes the value
+    /// on unchanged, and null replaces a rejected one.
     pub(super) fn among(&self, side: &Side, literals: &[Value], value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
         let name = &side.written;
         let is_word = |value: ValueRef<'_>| matches!(value, ValueRef::Text(b"true" | b"false"));
         let has_boolean = || literals.iter().any(|literal| matches!(literal, Value::Boolean(_)));
         let has_word = || literals.iter().any(|literal| is_word(literal.as_sql()));
+        // The text `true` never equals the boolean, nor the reverse. That is a mistake unless the list has both forms.
         if is_word(value) && has_boolean() && !has_word() {
             self.reject_as_null(side, value, || {
                 format!("{name} is text; compare it with 'true' or 'false', in quotes")
@@ -26,6 +32,8 @@ impl Check<'_> {
             return Ok(Some(Value::Null));
         }
 
+        // An enum has the names of its values, which equal no number. If this guard meets only names, a warning follows
+        // the run.
         let as_number = exact_number_of(value);
         let is_name = matches!(value, ValueRef::Text([first, ..]) if first.is_ascii_alphabetic());
         let are_numbers = || literals.iter().all(|literal| matches!(literal, Value::Integer(_) | Value::Real(_)));
@@ -34,9 +42,11 @@ impl Check<'_> {
         }
 
         for literal in literals {
+            // A twin is the same time or the same number in another form or type.
             let is_twin = match (value, literal.as_sql()) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => order_of_texts(text, other).is_eq(),
                 (ValueRef::Text(_), _) => {
+                    // If the literal looks like a time as a number, a time as text is converted to its unit.
                     let time = time_in(Unit::of_literal(literal), (side, value));
                     time.as_ref().or(as_number.as_ref()).is_some_and(|own| order_of_numbers(own, literal).is_eq())
                 }
@@ -44,6 +54,7 @@ impl Check<'_> {
                     let numbers = as_number.as_ref().zip(exact_number_of(text));
                     numbers.is_some_and(|(own, other)| order_of_numbers(own, &other).is_eq())
                 }
+                // SQLite compares any other pair correctly.
                 _ => false,
             };
             if is_twin {
@@ -53,6 +64,8 @@ impl Check<'_> {
         Ok(None)
     }
 
+    /// Notes a value of one side of `IN (SELECT …)`, and rejects it if one side has had numbers and the other numbers
+    /// as text. `left` and `right` are the texts of the sides.
     pub(super) fn note_member(
         &self,
         [left, right]: &[String; 2],
@@ -65,9 +78,11 @@ impl Check<'_> {
         let is_text = matches!(value, ValueRef::Text(_));
         let is_mixed = {
             let members = &mut self.guards.state.lock().members;
+            // Only the first value of each type and side needs the check. `self.number` identifies the guard.
             members.insert((self.number, is_right, is_text)) && members.contains(&(self.number, !is_right, !is_text))
         };
         if is_mixed {
+            // The mistake is in no single record, so there are no places to search for one.
             self.reject(&[], value, "finds no match between them", || never_equal(left, right))?;
         }
         Ok(())
@@ -81,6 +96,7 @@ pub(crate) fn never_equal(left: &str, right: &str) -> String {
     )
 }
 
+/// The warning for an operand that is compared with numbers, and has had only names.
 pub(super) fn only_names(name: &str) -> String {
     format!("{name} has only text, which equals no number; an enum has the name of its value, as in {name} = 'PAID'")
 }

@@ -77,6 +77,8 @@ pub(crate) enum Need {
 }
 
 /// An operand of a guard. See [`crate::term::Term`].
+/// `written` is its text in the statement, `unit` is set if it is certainly a time as a number, and `places` are the
+/// expressions with which the record of a rejected value is searched.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Side {
     pub(crate) written: String,
@@ -108,6 +110,7 @@ struct State {
     failure: Option<Report>,
     warnings: Vec<Report>,
     /// A guard reports once that it has rejected a value, and once that it doubts one.
+    /// This has the guard's number, with `true` for a rejection and `false` for a doubt.
     reported: BTreeSet<(usize, bool)>,
     /// For [`Guard::Membership`]: the guard, whether the side is the right one, and whether the number was text.
     members: BTreeSet<(usize, bool, bool)>,
@@ -121,6 +124,7 @@ struct State {
 /// A guard has failed the query.
 struct Failed;
 
+/// What a call of a guard returns to SQLite: its own argument without a copy, or another value.
 enum Output {
     Unchanged(SqlFnArg),
     Changed(Value),
@@ -136,6 +140,7 @@ impl ToSql for Output {
 }
 
 impl Guards {
+    /// Adds the SQL function through which the rewritten statement calls these guards.
     pub(crate) fn register(
         connection: &Connection,
         guards: Vec<Guard>,
@@ -145,7 +150,10 @@ impl Guards {
         let shared = guards.clone();
         // SQLite may then pass a guarded constant to a scan.
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
+        // -1 allows any number of arguments.
         connection.create_scalar_function(FUNCTION, -1, flags, move |context| {
+            // If a guard has rejected a value, `take_failure` has the real message. Only a user's own call gets this
+            // one.
             let failed = |Failed| rusqlite::Error::UserFunctionError(format!("{FUNCTION} is internal").into());
             shared.call(context).map_err(failed)
         })?;
@@ -157,6 +165,7 @@ impl Guards {
         self.state.lock().failure.take()
     }
 
+    /// The warnings since the last call. It first adds those that only all values of a run can show.
     pub(crate) fn take_warnings(&self) -> Vec<Report> {
         for (number, guard) in self.guards.iter().enumerate() {
             let objection = match guard {
@@ -173,19 +182,24 @@ impl Guards {
         std::mem::take(&mut self.state.lock().warnings)
     }
 
+    /// The warning for sorting by a call whose sampled results are numbers as text of different lengths. `sampling` is
+    /// the number of its `Guard::Sample`.
     fn objection_to_order(&self, sampling: usize) -> Option<String> {
         let Guard::Sample(written) = &self.guards[sampling] else { return None };
         let sort = self.state.lock().samples.get(&sampling)?.sort()?;
         Operand { written: written.clone(), sort, origin: Origin::Computed }.objection(&Usage::Ordered)
     }
 
+    /// Runs `_guard(NUMBER, VALUE, …)`. A user can write such a call too, so wrong arguments fail instead of panicking.
     fn call(&self, context: &Context<'_>) -> Result<Output, Failed> {
         let argument = |index: usize| if index < context.len() { Ok(context.get_raw(index)) } else { Err(Failed) };
         let number = argument(0)?.as_i64().ok().and_then(|number| usize::try_from(number).ok()).ok_or(Failed)?;
         let check = Check { guards: self, number };
         let value = argument(1)?;
+        // The statement compares this -1, 0 or 1 with 0, using the original operator.
         let sign = |order: Option<Ordering>| Some(order.map_or(Value::Null, |order| Value::Integer(order as i64)));
 
+        // `None` passes the value on unchanged.
         let changed = match self.guards.get(number).ok_or(Failed)? {
             Guard::Number(side, need) => check.number(side, need, value)?,
             Guard::Time(side, function) => check.time(side, function, value)?,
@@ -199,6 +213,7 @@ impl Guards {
                 let [side, low, high] = &**sides;
                 let to_low = check.order((side, value), ">=", (low, argument(2)?))?;
                 let to_high = check.order((side, value), "<=", (high, argument(3)?))?;
+                // As in SQL, a value beyond one bound is outside even if the other bound is null.
                 sign(match (to_low, to_high) {
                     (Some(Ordering::Less), _) => to_low,
                     (_, Some(Ordering::Greater)) => to_high,
@@ -214,6 +229,7 @@ impl Guards {
             }
             Guard::Order(_) => return Err(Failed),
             Guard::Membership(sides) => {
+                // The third argument is 1 for the right side of `IN`, and 0 for the left.
                 check.note_member(sides, argument(2)? == ValueRef::Integer(1), value)?;
                 None
             }
@@ -230,6 +246,7 @@ struct Check<'a> {
 
 impl Check<'_> {
     /// Fails, unless the query tolerates invalid values. `instead` then says what the query does with them.
+    /// That becomes a warning, once for each guard. `places` are where to search for the record with `value`.
     fn reject(
         &self,
         places: &[Place],
@@ -249,10 +266,12 @@ impl Check<'_> {
         Ok(())
     }
 
+    /// Rejects a value for which the caller returns null if the query continues.
     fn reject_as_null(&self, side: &Side, value: ValueRef<'_>, message: impl FnOnce() -> String) -> Result<(), Failed> {
         self.reject(&side.places, value, "takes null for such values", message)
     }
 
+    /// Adds a warning that is about no particular record, once for each guard.
     fn warn(&self, message: impl FnOnce() -> String) {
         let mut state = self.guards.state.lock();
         if state.reported.insert((self.number, false)) {
@@ -260,8 +279,10 @@ impl Check<'_> {
         }
     }
 
+    /// Rejects text without a digit as the argument of a function of times, and gives null for it.
     fn time(&self, side: &Side, function: &str, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
         let ValueRef::Text(text) = value else { return Ok(None) };
+        // SQLite's functions accept these three words as times.
         if text.iter().any(u8::is_ascii_digit) || is_among(text_of(value), "now subsec subsecond") {
             return Ok(None);
         }
@@ -270,6 +291,7 @@ impl Check<'_> {
         Ok(Some(Value::Null))
     }
 
+    /// Rejects text that is not JSON, and gives null for it.
     fn json(&self, side: &Side, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
         if value.as_str().ok().is_none_or(is_json) {
             return Ok(None);
@@ -281,6 +303,7 @@ impl Check<'_> {
         Ok(Some(Value::Null))
     }
 
+    /// Notes what kind of text the value is, for the warning of `Guard::Order`.
     fn sample(&self, value: ValueRef<'_>) {
         self.guards.state.lock().samples.entry(self.number).or_default().add(text_of(value));
     }

@@ -1,4 +1,7 @@
 //! The guards of arithmetic and casts, and the rules for reading text as a number.
+//!
+//! A *guard* is a call that checks each value of an operand while the query runs, and a `Side` describes that operand.
+//! To *reject* a value fails the query with `Failed`, or only warns if the query tolerates invalid values.
 
 use std::cmp::Ordering;
 
@@ -15,10 +18,13 @@ use crate::term::Class;
 use crate::units::Unit;
 
 impl Check<'_> {
+    /// Checks that a value is a number, or text that is one, and that it suits what it is needed for. `None` passes the
+    /// value on unchanged, and null replaces a rejected one.
     pub(super) fn number(&self, side: &Side, need: &Need, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
         let name = &side.written;
         let number = match value {
             ValueRef::Null => return Ok(None),
+            // The result of `->` is JSON text, in which null and the booleans are words, and a string has its quotes.
             ValueRef::Text(b"null") if side.is_json => return Ok(Some(Value::Null)),
             ValueRef::Text(word @ (b"true" | b"false")) if side.is_json => {
                 return Ok(Some(Value::Boolean(word == b"true")));
@@ -39,6 +45,7 @@ impl Check<'_> {
                 return Ok(Some(Value::Null));
             }
             (Need::Integer, Value::Real(real)) if real.fract() != 0.0 => {
+                // The warning is the one that the analysis gives for a column that is known to have fractions.
                 let operand =
                     Operand { written: name.clone(), sort: Sort::Number(Scale::Fractions), origin: side.origin };
                 self.warn(|| operand.objection(&Usage::Truncated).unwrap_or_default());
@@ -51,22 +58,28 @@ impl Check<'_> {
             }
             // Only a warning, because a length of some weeks in milliseconds looks like a time in seconds.
             (Need::Difference(time, unit), _) => {
+                // The value is in a difference with a time in `unit`. Its own unit is known, or else guessed from its
+                // size.
                 if let Some(own) = side.unit.or(Unit::of_number(real_of(&number))).filter(|own| own != unit) {
                     self.warn(|| own.mismatch(name, *unit, time));
                 }
             }
             _ => {}
         }
+
         // Text keeps all its digits for `sum`. But as an integer, SQLite would read '1e3' as 1.
+        // So text is converted here only in that case, or if it has quotes, which SQLite would read as 0.
         let has_exponent = matches!(value, ValueRef::Text(text) if text.contains(&b'e') || text.contains(&b'E'));
         let has_quotes = matches!(value, ValueRef::Text([b'"', ..]));
         Ok((has_quotes || (has_exponent && *need == Need::Integer)).then_some(number))
     }
 
+    /// SQLite's `/`, with a warning if a division of integers drops a fraction. `written` is the expression's text.
     pub(super) fn divide(&self, written: &str, dividend: ValueRef<'_>, divisor: ValueRef<'_>) -> Value {
         match number_of(dividend).zip(number_of(divisor)) {
             None => Value::Null,
             Some((_, divisor)) if real_of(&divisor) == 0.0 => Value::Null,
+            // The one division that overflows, of the lowest integer by -1, is done with doubles.
             Some((Value::Integer(dividend), Value::Integer(divisor))) if dividend.checked_div(divisor).is_some() => {
                 if dividend % divisor != 0 {
                     self.warn(|| integer_division(written));
@@ -82,9 +95,11 @@ impl Check<'_> {
 /// `try_cast(VALUE, 'TYPE')`, into which [`crate::dialect::translated`] turns the usual syntax.
 pub(crate) fn try_cast(value: &Value, type_name: &Value) -> Result<Value, String> {
     let number = number_of(value.as_sql());
+    // The class says whether the type is one of the integer or of the real types.
     Ok(match (class_of_type(text_of(type_name.as_sql())), number) {
         (Class::Integer, Some(Value::Real(real))) if fits_integer(real) => {
             // The text may have more digits than the double.
+            // So without an exponent, the digits before the point are parsed directly.
             let whole = text_of(value.as_sql()).split_once('.').filter(|(_, rest)| !rest.contains(['e', 'E']));
             Value::Integer(whole.and_then(|(whole, _)| whole.trim().parse().ok()).unwrap_or(real as i64))
         }
@@ -100,6 +115,8 @@ pub(crate) fn has_fraction(value: &Value) -> bool {
     matches!(number_of(value.as_sql()), Some(Value::Real(real)) if real.fract() != 0.0)
 }
 
+/// `+`, `-` or `*` without the rounding errors of doubles for decimal amounts. Two integers give an integer unless it
+/// overflows, and anything but numbers gives null.
 pub(super) fn compute(operation: Operation, left: ValueRef<'_>, right: ValueRef<'_>) -> Value {
     let Some((left, right)) = number_of(left).zip(number_of(right)) else { return Value::Null };
     if let (Value::Integer(left), Value::Integer(right)) = (&left, &right)
@@ -128,6 +145,7 @@ pub(super) fn number_of(value: ValueRef<'_>) -> Option<Value> {
     text.parse().ok().map(Value::Integer).or_else(|| real().map(Value::Real))
 }
 
+/// Like `number_of`, but `None` for text that a double would round.
 /// Two long ids must not become equal by rounding.
 pub(super) fn exact_number_of(value: ValueRef<'_>) -> Option<Value> {
     match (number_of(value)?, value) {
@@ -136,6 +154,7 @@ pub(super) fn exact_number_of(value: ValueRef<'_>) -> Option<Value> {
     }
 }
 
+/// A number as a double. Any other value gives NaN.
 pub(super) fn real_of(number: &Value) -> f64 {
     match number.as_sql() {
         ValueRef::Integer(integer) => integer as f64,
@@ -144,6 +163,7 @@ pub(super) fn real_of(number: &Value) -> f64 {
     }
 }
 
+/// Orders integers and doubles exactly. A value that is no number equals nothing.
 pub(super) fn order_of_numbers(left: &Value, right: &Value) -> Ordering {
     let approximate = real_of(left).partial_cmp(&real_of(right)).unwrap_or(Ordering::Less);
     // Beyond 53 bits, different integers have the same double.
@@ -155,6 +175,7 @@ pub(super) fn is_duration(text: &str) -> bool {
     matches!(Measure::of(text), Some(Measure::Duration(_)))
 }
 
+/// The message for a value that is no number, with a remedy for what it seems to be. It does not quote the value.
 pub(super) fn not_a_number(name: &str, need: &Need, value: ValueRef<'_>) -> String {
     let text = text_of(value);
     let remedy = match need {

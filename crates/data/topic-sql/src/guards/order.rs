@@ -1,4 +1,9 @@
 //! The guards of comparisons, which order two values of any types.
+//!
+//! A *guard* is a call that checks each value of an operand while the query runs. A `Side` describes that operand: its
+//! `origin` is a column, a literal or a computation, its `unit` is set if it is certainly a time as a number, and its
+//! `places` say where to search for the record of a value. To *reject* a value fails the query with `Failed`, or only
+//! warns if the query tolerates invalid values.
 
 use std::cmp::Ordering;
 
@@ -15,6 +20,7 @@ use crate::{Value, collation};
 const NEAR_SECONDS: f64 = 30.0 * 86_400.0;
 
 impl Check<'_> {
+    /// The order of `left` relative to `right`, which the statement then tests with `operator`.
     /// `None` is null.
     pub(super) fn order(
         &self,
@@ -25,6 +31,7 @@ impl Check<'_> {
         let is_number = |value| matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));
         match (left.1, right.1) {
             (ValueRef::Null, ValueRef::Null) if operator.starts_with("IS") => Ok(Some(Ordering::Equal)),
+            // `IS` and `IS NOT` never give null. Any order but equality serves for unequal values.
             (ValueRef::Null, _) | (_, ValueRef::Null) => Ok(operator.starts_with("IS").then_some(Ordering::Less)),
             (ValueRef::Text(first), ValueRef::Text(second)) => {
                 self.order_texts(left, operator, right, order_of_texts(first, second))
@@ -39,6 +46,7 @@ impl Check<'_> {
         }
     }
 
+    /// Returns `order`, the order of two texts, unless it would mislead. `None` is null, for a rejected value.
     fn order_texts(
         &self,
         left: (&Side, ValueRef<'_>),
@@ -49,6 +57,7 @@ impl Check<'_> {
         if !is_ordered(operator) {
             return Ok(Some(order));
         }
+        // A time or a duration is ordered against a literal that is none, and so by its characters.
         for ((side, value), (other, literal)) in [(left, right), (right, left)] {
             if side.origin != Origin::Literal
                 && other.origin == Origin::Literal
@@ -62,16 +71,20 @@ impl Check<'_> {
         let digits = |value: ValueRef<'_>| number_of(value).filter(|_| !text_of(value).contains(['e', 'E']));
         let as_numbers = digits(left.1).zip(digits(right.1)).map(|(first, second)| order_of_numbers(&first, &second));
         let is_month = |value| matches!(value, ValueRef::Text([_, _, _, _, b'-', _, _]));
+        // The order is right unless the texts are numbers whose order differs, or only one is a month such as
+        // `2026-01`.
         if as_numbers.is_none_or(|other| other == order) && is_month(left.1) == is_month(right.1) {
             return Ok(Some(order));
         }
 
         let Some(message) = objection(left, operator, right) else { return Ok(Some(order)) };
+        // The side that can be traced to a record is the one to report.
         let (side, value) = if left.0.places.is_empty() { right } else { left };
         self.reject_as_null(side, value, || message)?;
         Ok(None)
     }
 
+    /// Orders a number against a value of any type but null. `None` is null, for a rejected value.
     /// The value of `left` is a number.
     fn order_with_number(
         &self,
@@ -86,6 +99,7 @@ impl Check<'_> {
         let other = match right.1 {
             ValueRef::Integer(_) | ValueRef::Real(_) => Some(Value::of_sql(right.1)),
             // Text that is no number equals none, so nothing is invented.
+            // `Less` only stands for "unequal" here.
             _ if !is_ordered(operator) => match exact_number_of(right.1) {
                 None => return Ok(Some(Ordering::Less)),
                 other => other,
@@ -97,6 +111,8 @@ impl Check<'_> {
         self.warn_of_days(left.0, &own, right.0);
         self.warn_of_days(right.0, &other, left.0);
 
+        // Two times in different units would compare wrongly. A unit that is not certain is guessed from the number's
+        // size.
         let numbers = [real_of(&own), real_of(&other)];
         let units = [left.0.unit.or(Unit::of_number(numbers[0])), right.0.unit.or(Unit::of_number(numbers[1]))];
         if let [Some(first), Some(second)] = units
@@ -104,6 +120,8 @@ impl Check<'_> {
         {
             let is_near = (numbers[0] / first.per_second() - numbers[1] / second.per_second()).abs() < NEAR_SECONDS;
             let are_fields = left.0.origin == Origin::Column && right.0.origin == Origin::Column;
+            // The side whose unit is only guessed is rejected. If both are guessed, they must be fields with nearly the
+            // same time.
             if left.0.unit.is_some() {
                 self.reject_as_null(right.0, right.1, || second.mismatch(&right.0.written, first, &left.0.written))?;
                 return Ok(None);
@@ -117,6 +135,8 @@ impl Check<'_> {
     }
 
     /// Without a schema, a captured date is a number of days.
+    /// So this warns if the field `side` has a `number` that looks like days, and is compared with a time in
+    /// milliseconds.
     fn warn_of_days(&self, side: &Side, number: &Value, time: &Side) {
         let is_field = side.origin == Origin::Column && side.unit.is_none();
         let is_time = time.origin != Origin::Literal && time.unit == Some(Unit::Milliseconds);
@@ -135,9 +155,12 @@ impl Check<'_> {
         text: (&Side, ValueRef<'_>),
     ) -> Result<Option<Value>, Failed> {
         let converted = number_of(text.1);
+        // SQLite itself converts text that is compared with a column of numbers. Beside a literal or a computation, it
+        // would not.
         let is_allowed = converted.is_some() && number.0.origin == Origin::Column;
         if !is_allowed {
             let (side, value) = if text.0.places.is_empty() { number } else { text };
+            // A duration gets the remedy of `not_a_number`, which names the function `duration`.
             let message = || match objection(number, operator, text) {
                 Some(message) if !is_duration(text_of(text.1)) => message,
                 _ => not_a_number(&text.0.written, &Need::Number, text.1),
@@ -153,6 +176,9 @@ impl Check<'_> {
         Ok(converted)
     }
 
+    /// Converts the value that a column is compared with to a number, with the checks of a comparison. The column, such
+    /// as `_timestamp`, gets no guard itself, so that it can still limit the scan. `None` passes the value on, and null
+    /// replaces a rejected one.
     pub(super) fn bound(
         &self,
         column: &Side,
@@ -171,15 +197,18 @@ impl Check<'_> {
             _ => self.converted(column, operator, (side, value))?,
         };
         let Some(number) = number else { return Ok(Some(Value::Null)) };
+        // The order does not matter. The call only rejects a time in another unit.
         let is_accepted = self.order_with_number(column, operator, (side, number.as_sql()))?.is_some();
         Ok(Some(if is_accepted { number } else { Value::Null }))
     }
 }
 
+/// Whether the operator depends on the order, and not only on equality.
 fn is_ordered(operator: &str) -> bool {
     matches!(operator, "<" | "<=" | ">" | ">=")
 }
 
+/// Times and durations compare by what they stand for, and other texts by their bytes.
 pub(super) fn order_of_texts(left: &[u8], right: &[u8]) -> Ordering {
     match (str::from_utf8(left), str::from_utf8(right)) {
         (Ok(left), Ok(right)) => collation::compare(left, right),
@@ -188,6 +217,7 @@ pub(super) fn order_of_texts(left: &[u8], right: &[u8]) -> Ordering {
 }
 
 /// A time as text, as a number in the unit of the time that it is compared with.
+/// `None` without a unit, for any other value, for a literal, and for a time whose zone is not known.
 pub(super) fn time_in(unit: Option<Unit>, (side, value): (&Side, ValueRef<'_>)) -> Option<Value> {
     let unit = unit.filter(|_| side.origin != Origin::Literal && !side.lacks_zone)?;
     let nanos = nanos_of(text_of(value))?;
@@ -198,6 +228,7 @@ pub(super) fn time_in(unit: Option<Unit>, (side, value): (&Side, ValueRef<'_>)) 
 }
 
 /// What would be said against columns with these values.
+/// It is the analysis's message for such a comparison, or `None` if that is sound.
 fn objection(left: (&Side, ValueRef<'_>), operator: &'static str, right: (&Side, ValueRef<'_>)) -> Option<String> {
     let operand = |(side, value): (&Side, ValueRef<'_>)| {
         let is_number = matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));

@@ -1,4 +1,6 @@
 //! Finds the record from which a guard's value has come.
+//!
+//! A *guard* is a call that checks each value of an operand while the query runs.
 
 use crate::columns::quoted;
 use crate::plan::Bounds;
@@ -19,6 +21,7 @@ impl Place {
         self.table.len() + self.alias.len() + self.from.len() + self.expression.len()
     }
 
+    /// Whether the analysis may keep it. Each use of a name copies its places, so long ones are dropped.
     pub(crate) fn is_short(&self) -> bool {
         self.bytes() <= MAX_TEXT_BYTES
     }
@@ -31,6 +34,8 @@ impl Place {
         let Place { from, expression, .. } = self;
         let alias = quoted(&self.alias);
         let mut text = format!("SELECT {alias}._partition, {alias}._offset FROM {from} WHERE ({expression}) IS :value");
+        // Each column is limited to the smallest range that covers all scans. The lowest and the highest integer mean
+        // no limit.
         for (position, column) in ["_partition", "_offset", "_timestamp"].into_iter().enumerate() {
             let ranges =
                 || scanned.iter().map(|bounds| [&bounds.partitions, &bounds.offsets, &bounds.times_ms][position]);
