@@ -3,6 +3,7 @@
 //! Connect's REST API reports no id of a cluster, and each worker or port forward has its own URL. So a claim lists
 //! the clusters to which its connector was applied, each as its first URL and its latest other one:
 //! `http://a:8083 http://localhost:8083, http://b:8083`. A cluster is recognized at a new URL by its connectors.
+//! A *claim* is an owner's record for an object, and this list is its `identity`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,13 +50,15 @@ impl Snapshot {
         let mut overlaps: BTreeMap<&str, Overlap> = BTreeMap::new();
         for (id, claim) in &self.claims {
             let mode = modes.get(id);
+            // The snapshot has no state for a connector that is paused, unmanaged or unreadable, so that is no
+            // evidence.
             let is_read = mode.is_none_or(|mode| *mode == Mode::Managed) && !self.failures.contains_key(id);
             if id.kind != Kind::Connector || Some(&claim.owner) != request.owner.as_ref() || !is_read {
                 continue;
             }
 
             let is_found = self.connectors.contains_key(&id.name);
-            let is_known = clusters_of(claim).any(|cluster| has_url(cluster, url));
+            let has_worker_url = clusters_of(claim).any(|cluster| has_url(cluster, url));
             for cluster in clusters_of(claim) {
                 if has_url(cluster, url) {
                     same.insert(first_url(cluster).to_owned());
@@ -64,12 +67,12 @@ impl Snapshot {
                 overlap.found += usize::from(is_found);
                 overlap.missing += usize::from(!is_found);
                 overlap.is_declared |= is_found && mode.is_some();
-                overlap.is_distinct |= is_known && !has_url(cluster, url);
+                overlap.is_distinct |= has_worker_url && !has_url(cluster, url);
             }
         }
 
         overlaps.retain(|_, overlap| overlap.found > overlap.missing && overlap.is_declared && !overlap.is_distinct);
-        // Two clusters with the same connectors cannot be told apart.
+        // Two clusters with the same connectors cannot be told apart, so only a single candidate counts.
         let candidates: Vec<&str> = overlaps.into_keys().filter(|first| !same.contains(*first)).collect();
         if let [first] = candidates[..] {
             same.insert(first.to_owned());
@@ -77,6 +80,7 @@ impl Snapshot {
         self.first_connect_urls = same;
     }
 
+    /// Whether a recorded cluster is the worker's, by its URL or because it was recognized by its connectors.
     fn is_this_cluster(&self, cluster: &str) -> bool {
         self.connect_url.as_ref().is_some_and(|url| has_url(cluster, url))
             || self.first_connect_urls.contains(first_url(cluster))
@@ -88,11 +92,14 @@ impl Snapshot {
     }
 
     /// The identity of a claim after its connector has been applied to the worker's cluster.
+    /// `None` if no worker is known.
     pub(crate) fn with_this_cluster(&self, claim: Option<&Claim>) -> Option<String> {
         let url = self.connect_url.as_deref()?;
         let extended = |first: &str| if first == url { url.to_owned() } else { format!("{first} {url}") };
         let mut clusters: Vec<String> = claim.into_iter().flat_map(clusters_of).map(str::to_owned).collect();
         if !clusters.iter().any(|cluster| has_url(cluster, url)) {
+            // A recognized cluster keeps its first URL and gets the worker's as its latest. A cluster that is new to
+            // this claim starts with the first URL from the owner's other claims, so that all claims name it alike.
             match clusters.iter().position(|cluster| self.is_this_cluster(cluster)) {
                 Some(index) => clusters[index] = extended(first_url(&clusters[index])),
                 None => clusters.push(extended(self.first_connect_urls.first().map_or(url, String::as_str))),

@@ -17,12 +17,14 @@ impl Scrubber {
         Scrubber::with_masker(config, &Masker::default())
     }
 
+    /// Uses a masker that also knows the password keys of the connector's class.
     pub(crate) fn with_masker(config: &BTreeMap<String, String>, masker: &Masker) -> Scrubber {
         let mut secrets = Vec::new();
         for (key, value) in config {
             secrets.extend(masker.find(key, value).into_iter().map(|range| value[range].to_owned()));
         }
         secrets.retain(|secret| secret.len() >= MIN_SECRET_BYTES);
+        // A secret may contain a shorter one, and must be replaced before that.
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         Scrubber(secrets)
     }
@@ -34,6 +36,7 @@ impl Scrubber {
         for part in known.split_inclusive(char::is_whitespace) {
             let word = part.trim_end();
             let is_address = word.contains("://") || word.starts_with("jdbc:");
+            // With an empty key, the masker finds secrets by the form of the value alone.
             scrubbed += &if is_address { Masker::default().mask("", word) } else { word.to_owned() };
             scrubbed += &part[word.len()..];
         }

@@ -1,4 +1,7 @@
 //! The state of the objects that a request is about. A plan is computed from it.
+//!
+//! A *claim* is an owner's record for an object in `_vltava_owners`. Its `identity` is a topic's id, the id of a user's
+//! cluster, or a connector's Connect clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +77,7 @@ impl Snapshot {
     pub(crate) fn is_adoption(&self, id: &ObjectId) -> bool {
         let Some(claim) = self.claims.get(id).filter(|claim| self.is_about(claim, id)) else { return true };
         match claim.transfer {
+            // A forced transfer has waived the checks of an adoption.
             Some(transfer) => transfer == Transfer::Checked,
             // The new document of an orphaned topic may be another team's.
             None => id.kind == Kind::Topic && claim.presence == Presence::Orphaned,
@@ -84,6 +88,7 @@ impl Snapshot {
     pub(crate) fn is_about(&self, claim: &Claim, id: &ObjectId) -> bool {
         match id.kind {
             Kind::Topic => self.topics.get(&id.name).is_some_and(|state| claim.identity == state.id.to_string()),
+            // A claim of an earlier version, or from a transfer, may have no identity. It then counts for any cluster.
             Kind::User => claim.identity.is_empty() || cluster_id_of(claim) == self.cluster_id,
             Kind::Connector => claim.identity.is_empty() || self.is_in_this_cluster(claim),
         }

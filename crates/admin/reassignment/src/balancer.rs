@@ -1,4 +1,8 @@
 //! The client's side of the balancer in the active controller.
+//!
+//! The balancer moves replicas by itself, in *rounds*. It keeps each *drained* broker empty, and *heals* the cluster by
+//! replacing the replicas of lost brokers. A *wait* in its status says what holds up some of its moves. A *finding* is
+//! a problem that a health check has found, and `check` is its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,6 +17,7 @@ use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
 
 /// The key that turns it on.
 pub const ENABLE: &str = "vltava.balancer.enable";
+/// The key that lists the brokers to drain.
 const DRAIN: &str = "vltava.balancer.drain";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A drain fails when for this many polls only partitions without a leader were left. An election takes less.
@@ -36,6 +41,7 @@ pub async fn status_for_drain(admin: &Admin) -> Result<Status, AdminError> {
         (None, Some(cause)) => {
             Err(AdminError::Invalid(format!("cannot tell whether the balancer is on: {cause}; try again")))
         }
+        // The default status is that of a balancer that is off.
         (status, _) => Ok(status.unwrap_or_default()),
     }
 }
@@ -58,18 +64,22 @@ pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
 }
 
 /// The first broker's error, unless one has responded that it has no balancer.
+/// `silent` has the reason of each broker without a status.
 fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
     let (id, reason) = silent.first_key_value()?;
     silent.values().all(|text| text.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
 }
 
+/// The status of the broker that knows most.
 /// Also returns why the other brokers have no status.
 async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
     let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
     let reports = activity::ask_all(admin, &query, |report| report.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
     let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|broker| broker.balancer).collect();
+    // Each broker reports only the moves between its own log directories, so those of all brokers are combined.
     let directory_moves = all.iter().flat_map(|status| status.directory_moves.clone()).collect();
+    // `is_known` is set if the status has the result of a round.
     let best = all.into_iter().max_by_key(|status| (status.is_enabled, status.is_known));
     Ok((best.map(|status| Status { directory_moves, ..status }), reports.silent))
 }
@@ -88,6 +98,7 @@ pub async fn set_draining(admin: &Admin, ids: &[NodeId], is_draining: bool) -> R
 
 /// Asks the balancer to drain these brokers, and returns true when they have no replicas. `progress` gets the number of
 /// finished partitions and their total. It fails if only partitions without a leader are left.
+/// It returns false if the balancer is turned off or the drain is cancelled. `warn` gets each new wait.
 pub async fn drain(
     admin: &Admin,
     ids: &[NodeId],
@@ -96,7 +107,7 @@ pub async fn drain(
 ) -> Result<bool, AdminError> {
     set_draining(admin, ids, true).await?;
 
-    let mut most = 0;
+    let mut total = 0;
     let mut was_listed = false;
     let mut offline_polls = 0;
     let mut shown: Vec<String> = Vec::new();
@@ -115,8 +126,9 @@ pub async fn drain(
             }
         }
 
-        most = left.max(most);
-        progress(most - left, most);
+        // The total is the most partitions that were ever left, so the progress is never negative.
+        total = left.max(total);
+        progress(total - left, total);
         if left == 0 {
             return Ok(true);
         }
@@ -127,7 +139,7 @@ pub async fn drain(
         }
 
         if let Some(status) = status(admin).await? {
-            // A broker's metadata can lack the key for a moment.
+            // A broker's metadata can lack the key for a moment. So only a drain that was listed can have ended.
             let is_listed = ids.iter().all(|id| status.draining.contains(id));
             if !status.is_enabled || (was_listed && !is_listed) {
                 return Ok(false);
@@ -155,12 +167,14 @@ fn is_one_of(name: &str, reasons: &[Reason]) -> bool {
 
 /// What holds up the moves with one of these reasons, off one of these brokers. Without `ids`, off any broker.
 fn waits_of<'a>(status: &'a Status, reasons: &'a [Reason], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
+    // A wait without a reason, or without brokers, can concern any move.
     let concerned =
         status.waits.iter().filter(move |wait| wait.reason.as_deref().is_none_or(|reason| is_one_of(reason, reasons)));
     concerned
         .filter(move |wait| ids.is_empty() || wait.brokers.is_empty() || wait.brokers.iter().any(|id| ids.contains(id)))
 }
 
+/// What holds up the drain of these brokers. A wait for lost replicas counts only if it names brokers.
 /// The replicas of a drained broker move as lost ones after the timeout. What pauses all healing stops no drain.
 fn waits_of_drain<'a>(status: &'a Status, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
     waits_of(status, &[Reason::Drain, Reason::Lost], ids)
@@ -196,8 +210,10 @@ pub async fn explain_findings(admin: &Admin, findings: &mut Vec<Finding>) {
     }
 }
 
+/// Removes the partitions whose moves have ended from the findings about reassignments.
 /// The findings were read before the status, and short moves end in between. They must not pass for another client's.
 fn forget_ended_moves(findings: &mut Vec<Finding>, status: &Status) {
+    // Only if the status counts no reassignment of another client must each move that it does not list have ended.
     if status.other_reassignments != Some(0) {
         return;
     }
@@ -211,6 +227,7 @@ fn forget_ended_moves(findings: &mut Vec<Finding>, status: &Status) {
     });
 }
 
+/// The topic and the partition of each of the balancer's moves.
 fn own_moves(status: &Status) -> BTreeSet<(&str, i32)> {
     status.moves.iter().map(|running| (running.topic.as_str(), running.partition)).collect()
 }
@@ -225,6 +242,7 @@ pub fn describe_wait(wait: &Wait) -> String {
     format!("{} ({named}{others})", wait.text)
 }
 
+/// Names the balancer as the cause of a finding about reassignments, as far as it has started them.
 /// A cancellation does not stop the balancer, so its moves need another remedy.
 fn attribute_moves(finding: &mut Finding, status: &Status) {
     let own = own_moves(status);
@@ -246,6 +264,7 @@ fn attribute_moves(finding: &mut Finding, status: &Status) {
     }
 }
 
+/// Adds what the balancer does to the causes and the remedies of the findings.
 fn add_status(findings: &mut [Finding], status: &Status) {
     findings
         .iter_mut()
@@ -265,6 +284,7 @@ fn add_status(findings: &mut [Finding], status: &Status) {
     }
 }
 
+/// Adds to a finding that a drain contributes to it, and how to end that drain.
 /// A drained broker stays empty when it returns, and its rack stays unused.
 fn note_drains(finding: &mut Finding, status: &Status, down: &[NodeId]) {
     let running: Vec<NodeId> = status.draining.iter().copied().filter(|id| !down.contains(id)).collect();
@@ -276,6 +296,7 @@ fn note_drains(finding: &mut Finding, status: &Status, down: &[NodeId]) {
     }
 }
 
+/// Whether the finding is about a stopped broker without replicas. With replicas, it would be an error.
 fn is_down_and_empty(finding: &Finding) -> bool {
     finding.check == "broker-down" && finding.severity == Severity::Warning
 }
@@ -290,6 +311,7 @@ fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<Topi
     let moves = status.moves.iter().filter(|running| is_one_of(&running.reason, reasons));
     let mut moves =
         moves.filter(|running| !offline.contains(&TopicPartition::new(running.topic.as_str(), running.partition)));
+    // A move concerns the finding if it takes a replica from one of its brokers, or if the finding names no broker.
     let is_moving = moves
         .any(|running| ids.is_empty() || ids.iter().any(|id| running.from.contains(id) && !running.to.contains(id)))
         || (finding.check == "disk-low" && status.directory_moves.iter().any(|running| ids.contains(&running.broker)));
@@ -297,6 +319,7 @@ fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<Topi
         finding.cause += "; the balancer is moving replicas for that";
     }
 
+    // A wait that names no broker is shown only if nothing more specific is known.
     let (general, own): (Vec<&Wait>, Vec<&Wait>) =
         waits_of(status, reasons, &ids).partition(|wait| wait.brokers.is_empty());
     let fallback = general.first().filter(|_| own.is_empty() && !is_moving);

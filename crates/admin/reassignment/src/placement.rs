@@ -1,4 +1,7 @@
 //! Turns a snapshot into the planner's input, and the planner's obstacles into findings.
+//!
+//! A *finding* is a problem with its cause and its remedy. The *balancer* runs in the active controller, and moves
+//! replicas by itself. A *cordoned* log directory takes no new replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +37,7 @@ pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::B
     (brokers(snapshot, placement), partitions.collect())
 }
 
+/// Each broker with its state and the disk space that a plan may use. One that reports no disks has no limit.
 fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
     let described = snapshot.brokers.iter().map(|(&id, broker)| {
         let is_cordoned = !broker.directories.is_empty()
@@ -52,6 +56,7 @@ fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
     let described: Vec<(plan::Broker, Option<Disks>)> = described.collect();
 
     // If all disks are nearly full, only one that is fuller than the others is spared.
+    // A broker is relieved of replicas down to `relieved` percent, and counts as full from `margin` above that.
     let available = described.iter().filter(|(broker, _)| broker.state == State::Available);
     let emptiest = available.filter_map(|(_, disks)| Some(disks.as_ref()?.sum().used_percent())).min().unwrap_or(0);
     let margin = FULL_PERCENT - RELIEVED_PERCENT;
@@ -62,6 +67,8 @@ fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
         let Some(disks) = disks else { return broker };
         let usable = disks.free_up_to(100 - RESERVE_PERCENT);
         let is_full = broker.state == State::Available && disks.sum().used_percent() >= relieved + margin;
+        // Only a move that must happen may use the reserved bytes, not one that evens out the load. The broker must
+        // lose the excess bytes. `disk_bytes` is the space on its best disk, which limits the size of one replica.
         plan::Broker {
             free_bytes: usable.saturating_sub(incoming.get(&broker.id).copied().unwrap_or(0)),
             disk_bytes: disks.most_free_up_to(100 - RESERVE_PERCENT),
@@ -85,6 +92,7 @@ fn incoming_bytes(snapshot: &Snapshot) -> BTreeMap<NodeId, u64> {
     incoming
 }
 
+/// The brokers that the partition's reassignment in progress adds.
 fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
     partition.reassignment.iter().flat_map(|moving| &moving.adding)
 }
@@ -95,6 +103,8 @@ fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
     for (path, directory) in &broker.directories {
         let Some(directory) = directory.as_ref().ok().filter(|directory| !directory.is_cordoned) else { continue };
         let reported = snapshot.disk_use(id, path);
+        // Directories on one file system share its space. Evictable bytes are local copies of what the object store
+        // has.
         disks.push(Disk {
             total_bytes: directory.total_bytes?,
             file_system_id: reported.and_then(|reported| reported.file_system_id),
@@ -123,11 +133,12 @@ pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
 /// Takes the partitions without a leader out of the planner's input, so that they do not hold up the others. The
 /// finding names them. It is an error if a drain has nothing else to move.
 pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<plan::Partition>) -> Option<Finding> {
+    // A rebalance with a replica on a broker that is down is rejected by the planner, so such a partition stays in.
     let is_concerned = |partition: &Partition| match goal {
         Goal::Rebalance => partition.replicas.iter().all(|id| snapshot.is_alive(*id)),
         Goal::Drain(ids) => partition.replicas.iter().any(|id| ids.contains(id)),
     };
-    // A run would wait for a reassignment in progress.
+    // A run would wait for a reassignment in progress anyway, so its partition is not skipped.
     let is_skipped = |partition: &Partition| {
         partition.leader.is_none() && partition.reassignment.is_none() && is_concerned(partition)
     };
@@ -142,6 +153,7 @@ pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<pl
     let mut remedy = BRING_ONLINE.to_owned();
     let has_no_broker =
         |partition: &Partition| is_skipped(partition) && !partition.replicas.iter().any(|id| snapshot.is_alive(*id));
+    // These commands give the partitions a leader with an empty log, and so give up their records.
     if let Some(commands) = empty_start(snapshot, has_no_broker) {
         remedy += &format!("; only if their brokers are lost for good, {commands}");
     }
@@ -177,6 +189,7 @@ pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Find
         broker.disk_bytes = disks.most_free_up_to(REPLACING_PERCENT);
     }
 
+    // The drain is planned only to see whether it fails for lack of space.
     let obstacles = plan::plan(&brokers, &partitions, Goal::Drain(ids)).err()?;
     let id = obstacles
         .into_iter()
@@ -200,15 +213,20 @@ pub fn offer_drains(findings: &mut [Finding], snapshot: &Snapshot) {
     }
 }
 
+/// The command that drains a broker, or `None` if it would be rejected or would move nothing.
 fn drain_command(snapshot: &Snapshot, id: NodeId) -> Option<String> {
     let voters = snapshot.voters.as_ref()?;
+    // Hidden partitions are those that the caller may not describe. A drain would leave them behind.
     if snapshot.hidden_partitions > 0 || stuck(snapshot).is_some() {
         return None;
     }
     let (brokers, mut partitions) = planner_input(snapshot, &Placement::default());
+    // The finding about the skipped partitions is not needed here.
     skip_offline(snapshot, Goal::Drain(&[id]), &mut partitions);
     plan::plan(&brokers, &partitions, Goal::Drain(&[id])).ok().filter(|moves| !moves.is_empty())?;
 
+    // A drain also removes the node from the KRaft voters. That needs a dynamic quorum in which a majority of the other
+    // voters is caught up.
     let (others, caught_up) = voters.others(id);
     let can_leave = voters.is_dynamic() && caught_up >= majority(others);
     let flag = if voters.contains(id) && !can_leave { " --keep-voter" } else { "" };

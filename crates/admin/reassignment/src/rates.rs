@@ -11,16 +11,19 @@ use health::snapshot::{Partition, Snapshot};
 use types::{NodeId, Offset, TimestampMs, TopicPartition};
 use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
+/// The time over which a write rate is estimated.
 const ESTIMATED_SECONDS: u64 = 3_600;
 
 /// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero, and a
 /// recording client gets a note about estimates. The same request returns the brokers that the balancer drains, which a plan must not fill.
 pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let query = ActivityQuery {
+        // `for_plan` lists every replica that has had traffic, and not only those that serve clients now.
         load: Some(LoadQuery { limit: usize::MAX, for_plan: true }),
         balancer: true,
         ..ActivityQuery::default()
     };
+    // The closure recognizes the report of a broker whose version knows the query.
     let reports = activity::ask_all(admin, &query, |report| report.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
     let statuses = reports.of_brokers.values().filter_map(|broker| broker.balancer.as_ref());
@@ -31,6 +34,8 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
         admin.unknowns().note(format!("broker {id} is down or unreachable, so its sizes and traffic are unknown"));
     }
 
+    // The leader may have changed, so the observations of all replicas add up to the partition's bytes written and
+    // served.
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
     for replica in reports.of_brokers.into_values().flat_map(|broker| broker.load).flat_map(|load| load.replicas) {
         let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();
@@ -39,6 +44,7 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     }
     snapshot.rates = means.into_iter().map(|(key, means)| (key, means.map(Mean::rate))).collect();
 
+    // The rest estimates the partitions whose leaders have reported nothing. An empty one has no traffic.
     let is_unreported =
         |partition: &&Partition| partition.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
     let sizes = snapshot
@@ -68,11 +74,13 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let ends = offsets(admin, &sizes, OffsetSpec::Latest).await;
     for (key, size) in sizes {
         if let (Some(&start), Some(&recent), Some(&end)) = (starts.get(&key), recent.get(&key), ends.get(&key)) {
+            // The estimate stands for both the written and the served bytes.
             snapshot.rates.insert(key, [estimate(size, start, recent, end); 2]);
         }
     }
 }
 
+/// Lists one offset of each of these partitions. It omits those that fail or have no such offset.
 async fn offsets(
     admin: &Admin,
     of: &BTreeMap<TopicPartition, u64>,
@@ -86,6 +94,7 @@ async fn offsets(
 /// The part of a log's size that the offsets from `recent` on have, per second.
 fn estimate(size: u64, start: Offset, recent: Offset, end: Offset) -> u64 {
     let all = end.saturating_sub(start).max(1);
+    // The three offsets were listed at different times, so `recent` may lie outside the other two.
     let new = end.saturating_sub(recent).clamp(0, all);
     (size as f64 * new as f64 / all as f64) as u64 / ESTIMATED_SECONDS
 }

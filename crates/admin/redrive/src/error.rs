@@ -86,6 +86,7 @@ impl Error {
     }
 
     /// The failure of a call that needs `operation` on each of these resources.
+    /// An authorization error becomes `Denied`, and names the resource whose type fits its code.
     pub(crate) fn of_call(
         action: impl Display,
         error: AdminError,

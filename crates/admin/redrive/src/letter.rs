@@ -11,6 +11,7 @@ use crate::Mismatch;
 pub struct Letter<'r>(pub &'r ConsumerRecord);
 
 impl<'r> Letter<'r> {
+    /// The last header with this name, if its value is UTF-8.
     fn header(self, name: &str) -> Option<&'r str> {
         let found = self.0.headers.iter().rfind(|header| header.key[..] == *name.as_bytes())?;
         str::from_utf8(found.value.as_deref()?).ok()
@@ -24,6 +25,7 @@ impl<'r> Letter<'r> {
     /// The partition and the offset of the original record.
     pub fn source(self) -> Option<(TopicPartition, Offset)> {
         let partition = self.header("__dlq.errors.partition")?.parse().ok()?;
+        // A redrive reads up to the following offset, which must not overflow.
         let offset =
             self.header("__dlq.errors.offset")?.parse().ok().filter(|offset| (0..Offset::MAX).contains(offset))?;
         Some((TopicPartition::new(self.header("__dlq.errors.topic")?, partition), offset))
@@ -46,6 +48,8 @@ impl<'r> Letter<'r> {
 
     /// The copy of the record's key and value, if it has one of them. A compacted topic's placeholders are no copy.
     pub fn copy(self) -> Option<(Option<Bytes>, Option<Bytes>)> {
+        // In a compacted dead letter topic, the broker writes a unique key and a placeholder value, so that compaction
+        // keeps the letter. This header names the replaced parts, and a copied key is in a header of its own.
         let placeholders = self.header("vltava.dlq.placeholder").unwrap_or_default();
         let key = match placeholders.contains("key") {
             true => self
@@ -61,6 +65,7 @@ impl<'r> Letter<'r> {
     }
 
     /// Checks that the record at the letter's offset, in the topic with this id, is its original.
+    /// A letter with neither a topic id nor a copy proves nothing, and passes only with `allow_unverified`.
     pub fn verify(self, found: &ConsumerRecord, topic_id: Uuid, allow_unverified: bool) -> Result<(), Mismatch> {
         let expected_id = self.header("vltava.dlq.topic.id");
         let expected_epoch = self.header("vltava.dlq.leader.epoch").and_then(|text| text.parse::<i32>().ok());
@@ -69,6 +74,7 @@ impl<'r> Letter<'r> {
             Err(Mismatch::Differs)
         } else if expected_id.is_some_and(|id| id.parse::<Uuid>().ok() != Some(topic_id)) {
             Err(Mismatch::Recreated)
+        // After a truncation, another leader may have written another record at the same offset.
         } else if expected_epoch.zip(found.leader_epoch).is_some_and(|(expected, actual)| expected != actual) {
             Err(Mismatch::Truncated)
         } else if expected_id.is_none() && copy.is_none() && !allow_unverified {

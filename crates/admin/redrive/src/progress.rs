@@ -34,6 +34,7 @@ pub fn progress_group(group: &str) -> String {
 }
 
 /// Reads a share group's progress in each partition of a dead letter topic.
+/// A letter is handled once a redrive has sent or skipped it.
 pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pending>, Error> {
     let described = admin.describe_topics([topic]).await.remove(topic).transpose();
     let described = described.map_err(|error| Error::of_topic(format!("topic {topic}"), error, Read, topic))?;
@@ -53,8 +54,10 @@ pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pend
         let stored =
             reader.offsets(&partition).await.map_err(|error| Error::of_topic(&partition, error, Read, topic))?;
         let next = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+        // A committed offset beyond the log's end is not about this log, so the redrive starts at the beginning.
         let next = next.filter(|next| next.offset <= stored.end);
         let start = next.as_ref().map_or(stored.start, |next| next.offset.max(stored.start));
+        // Retention may have moved the start past some of the listed letters.
         let handled = next.as_ref().map(decode).unwrap_or_default().split_off(&start);
         pending.push(Pending { partition, offsets: start..stored.end, handled });
     }
@@ -62,10 +65,12 @@ pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pend
 }
 
 impl Pending {
+    /// The offset to commit, with the handled letters after it in its metadata.
     pub(crate) fn to_committed(&self) -> CommittedOffset {
         let start = self.offsets.start;
         let mut committed = CommittedOffset::new(start);
         if let Some(&last) = self.handled.range(start..start + MAX_SPAN).next_back() {
+            // Each digit covers four offsets from `first` on, with the lowest bit for the first of them.
             let digit =
                 |first: Offset| self.handled.range(first..first + 4).map(|offset| 1 << (offset - first)).sum::<u32>();
             let bits: String =
@@ -76,6 +81,7 @@ impl Pending {
     }
 }
 
+/// The handled letters in a committed offset's metadata.
 /// The list is ignored if an operator has moved the offset since.
 fn decode(committed: &CommittedOffset) -> BTreeSet<Offset> {
     let bits = committed.metadata.strip_prefix(&format!("sent:{}:", committed.offset)).unwrap_or_default();

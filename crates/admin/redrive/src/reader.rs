@@ -60,6 +60,8 @@ impl Reader {
     ) -> Result<Option<ConsumerRecord>, Error> {
         let deadline = Instant::now() + self.admin.timeout();
         while !range.is_empty() {
+            // A cached response serves only an offset that it has not yet passed. Otherwise the partition is fetched
+            // again.
             if let Some(records) =
                 self.fetched.get_mut(partition).filter(|records| records.next_offset() <= range.start)
             {
@@ -69,12 +71,14 @@ impl Reader {
                         return Ok((record.offset < range.end).then_some(record));
                     }
                 }
+                // The cached response is used up, so the next fetch starts after it.
                 range.start = range.start.max(records.next_offset());
                 self.fetched.remove(partition);
             } else if Instant::now() >= deadline {
                 return Err(Error::Unreadable(partition.clone(), range.start));
             } else {
                 match self.fetch(partition, &mut range).await {
+                    // A deleted topic has no record.
                     Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => break,
                     result => result
                         .map_err(|error| Error::of_topic(partition, error, AclOperation::Read, &partition.topic))?,
@@ -86,6 +90,7 @@ impl Reader {
 
     /// Fetches from the start of the range. If there are no records, it narrows the range to what the log has.
     async fn fetch(&mut self, partition: &TopicPartition, range: &mut Range<i64>) -> Result<(), AdminError> {
+        // The topic may have been created again, so its id must be looked up after this fetch.
         self.topic_ids.clear();
         let wanted = [(partition.clone(), range.start)];
         match self.admin.fetch_records(&wanted, FETCH_BYTES, IsolationLevel::ReadCommitted).await.remove(partition) {
@@ -99,6 +104,7 @@ impl Reader {
             _ => {
                 let stored = self.offsets(partition).await?;
                 *range = range.start.max(stored.start)..range.end.min(stored.end);
+                // The log has these offsets, so a quota or an open transaction has held the records back.
                 if range.start < range.end {
                     sleep(RETRY_PAUSE).await;
                 }

@@ -1,4 +1,7 @@
 //! One redrive: it reads the letters in rounds, sends their records, and commits its progress after each round.
+//!
+//! A *letter* is a record of the dead letter topic. It names the partition and the offset of its *original*, which a
+//! share group has given up, and may have a *copy* of that record's key and value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +76,7 @@ struct InFlight {
     /// The offset of its dead letter.
     position: Offset,
     target: TopicPartition,
+    /// The record to send. Its offset is that of the original.
     record: ConsumerRecord,
     /// `None` in a dry run.
     begun: Option<Result<Delivery, SendError>>,
@@ -85,12 +89,14 @@ struct Run<'a> {
     sender: Sender,
     letters: Reader,
     originals: Reader,
+    /// The originals that this run has sent, by partition and offset.
     seen: BTreeSet<(TopicPartition, Offset)>,
     /// The topics that have passed `check_target`.
     checked: BTreeSet<String>,
     /// The ids that mirrored topics had in earlier clusters, separated by commas.
     former_ids: BTreeMap<String, String>,
     in_flight: Vec<InFlight>,
+    /// How many more records the run may send.
     left: u64,
     outcome: Outcome,
 }
@@ -138,10 +144,13 @@ pub async fn run(
 }
 
 impl Run<'_> {
+    /// Redrives one partition of the dead letter topic. An error has the offset of the letter at which it has stopped,
+    /// or `None` if the progress could not be stored.
     async fn partition(&mut self, pending: &mut Pending) -> Result<(), (Option<Offset>, Error)> {
         // This finds a missing permission before a record is sent, and renews the offset's retention.
         self.commit(pending).await.map_err(|error| (None, error))?;
         while !pending.offsets.is_empty() && self.left > 0 {
+            // The records in flight are awaited and the progress is stored even if the round has failed.
             let mut result = self.send_round(pending).await;
             for InFlight { position, target, record, begun } in std::mem::take(&mut self.in_flight) {
                 let stored = match begun {
@@ -151,9 +160,11 @@ impl Run<'_> {
                 match stored {
                     Ok(()) => *self.outcome.sent.entry(target).or_default() += 1,
                     Err(error) => {
+                        // The round has counted the record as sent, so that is undone.
                         self.left += 1;
                         self.seen.remove(&(target, record.offset));
                         let Err(error) = self.skip(error) else { continue };
+                        // The progress returns to the earliest failed letter, whose error the partition reports.
                         pending.handled.remove(&position);
                         if position < pending.offsets.start {
                             pending.offsets.start = position;
@@ -162,6 +173,7 @@ impl Run<'_> {
                     }
                 }
             }
+            // The committed offset covers the letters before the start, so only the later ones stay listed.
             pending.handled = pending.handled.split_off(&pending.offsets.start);
             self.commit(pending).await.map_err(|error| (None, error))?;
             result.map_err(|error| (Some(pending.offsets.start), error))?;
@@ -169,8 +181,10 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Queues the records of the next letters, up to the limits of a round.
     /// Moves the start of the offsets past each dead letter that it has handled.
     async fn send_round(&mut self, pending: &mut Pending) -> Result<(), Error> {
+        // The metadata of a commit can list handled letters only within this span.
         let end = pending.offsets.end.min(pending.offsets.start.saturating_add(MAX_SPAN));
         let mut bytes = 0;
         while self.left > 0 && self.in_flight.len() < MAX_ROUND_RECORDS && bytes < MAX_ROUND_BYTES {
@@ -179,6 +193,7 @@ impl Run<'_> {
                 break;
             };
             let position = letter.offset;
+            // If this letter fails, the start stays at it. Several groups may share a dead letter topic.
             pending.offsets.start = position;
             if Letter(&letter).group() == Some(self.options.group.as_str()) && !pending.handled.contains(&position) {
                 if self.options.skip.contains(&(pending.partition.partition, position)) {
@@ -196,7 +211,9 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Queues a letter's original, or its copy if the options allow that.
     /// Returns the size of the record.
+    /// The size is 0 if the run has sent the original already.
     async fn send(&mut self, letter: ConsumerRecord) -> Result<usize, Error> {
         let (target, offset) = Letter(&letter).source().ok_or(Error::NoSource)?;
         let position = letter.offset;
@@ -217,6 +234,7 @@ impl Run<'_> {
         if self.seen.len() >= MAX_REMEMBERED {
             self.seen.clear();
         }
+        // Only a verified original is certainly the same record as an earlier one with its offset.
         if is_original && !self.seen.insert((target.clone(), offset)) {
             return Ok(0);
         }
@@ -228,7 +246,8 @@ impl Run<'_> {
         if let Some(Err(error)) = &begun
             && !sender::is_about_record(error)
         {
-            // Each further record would wait for `max.block.ms` too.
+            // The error is not about this record, so the round ends. Each further record would wait for
+            // `max.block.ms` too.
             self.seen.remove(&(target, offset));
             return Err(error.clone().into());
         }
@@ -239,6 +258,8 @@ impl Run<'_> {
         Ok(size)
     }
 
+    /// Reads and verifies a letter's original. The outer error is a failed read, and the inner one says why the record
+    /// at that offset must not be sent.
     async fn original(
         &mut self,
         letter: Letter<'_>,
@@ -264,10 +285,12 @@ impl Run<'_> {
         if let Err(mismatch) = verified {
             return Ok(Err(mismatch));
         }
+        // The producer takes header names only as text.
         let has_text_names = found.headers.iter().all(|header| str::from_utf8(&header.key).is_ok());
         Ok(if has_text_names { Ok(found) } else { Err(Mismatch::HeaderName) })
     }
 
+    /// The ids that a mirror's copy has had in earlier clusters, separated by commas. Empty for any other topic.
     async fn former_ids(&mut self, topic: &str) -> Result<&str, Error> {
         if !self.former_ids.contains_key(topic) {
             let ids = config_value(self.admin, Topic, topic, "vltava.former.topic.ids").await?;
@@ -288,6 +311,7 @@ impl Run<'_> {
 
     /// Rejects a topic that the group does not read. Any producer of the dead letter topic can forge a letter, which a
     /// redrive would send with the operator's permissions.
+    /// It also rejects a compacted topic, in which the record would replace a newer value of its key.
     async fn check_target(&mut self, topic: &str) -> Result<(), Error> {
         if self.checked.contains(topic) {
             return Ok(());
@@ -310,6 +334,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Stores a partition's progress as an offset of the progress group. A dry run stores nothing.
     async fn commit(&mut self, pending: &Pending) -> Result<(), Error> {
         if !self.options.execute {
             return Ok(());
@@ -328,6 +353,7 @@ impl Run<'_> {
                 }
                 Err(error) => {
                     let action = format!("cannot store the progress in the group {group}");
+                    // OffsetCommit needs Read on both the group and the topic.
                     return Err(Error::of_call(
                         action,
                         error,

@@ -37,12 +37,14 @@ fn is_too_large(error: &SendError) -> bool {
     matches!(error.code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
 }
 
+/// The bytes of a record's key, value and headers.
 pub(crate) fn size_of(record: &ConsumerRecord) -> usize {
     let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
     headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|bytes| bytes.len()).sum()
 }
 
 impl Sender {
+    /// The producer waits for all in-sync replicas, because the progress moves past each acknowledged record.
     pub(crate) fn new(mut config: ProducerConfig) -> Result<Sender, Error> {
         config.acks = Acks::All;
         config.transactional_id = None;
@@ -52,6 +54,7 @@ impl Sender {
     /// Queues a record. [`Sender::finish`] must follow.
     pub(crate) async fn begin(&self, target: &TopicPartition, record: &ConsumerRecord) -> Result<Delivery, SendError> {
         match size_of(record) {
+            // The record is not sent. This error makes `finish` try it with compression.
             size if size > MAX_UNCOMPRESSED_BYTES => {
                 Err(SendError::TooLarge { size, limit: MAX_UNCOMPRESSED_BYTES, key: "socket.request.max.bytes" })
             }
@@ -68,7 +71,7 @@ impl Sender {
     ) -> Result<(), Error> {
         let mut result = confirm(begun).await;
         if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidRecord)) {
-            // One invalid record fails its whole batch.
+            // One invalid record fails its whole batch, so this one may be valid, and is sent again.
             result = confirm(self.begin(target, record).await).await;
         }
         for (index, (compression, zstd_level)) in CODECS.into_iter().enumerate() {
@@ -79,6 +82,7 @@ impl Sender {
                 let mut config = self.config.clone();
                 config.compression = compression;
                 config.zstd_level = zstd_level;
+                // The level in `CODECS` is only that of zstd. gzip always gets its highest.
                 config.gzip_level = 9;
                 self.compressing.push(Producer::new(config)?);
             }
@@ -88,6 +92,7 @@ impl Sender {
     }
 }
 
+/// Waits for the acknowledgement of a queued record, or returns the error of queueing it.
 async fn confirm(begun: Result<Delivery, SendError>) -> Result<(), SendError> {
     begun?.await.map(drop)
 }

@@ -55,12 +55,15 @@ struct Difference<'a> {
 /// The parameters are `kind`, `name`, `user`, `denied`, the days `from` and `to`, and `before` for an older page.
 /// `format=csv` downloads all pages.
 pub(crate) async fn list(context: Context) -> Outcome {
+    // This page is also a tab of a topic, and then has only that topic's changes.
     let topic = crate::topics::scope(&context).await?;
     let query = query(&context, topic.as_deref())?;
     if context.query("format") == "csv" {
         return download(&context, query).await;
     }
+    // The brokers hide entries from a user without Describe on the cluster, so the page gets a notice.
     history::note_if_restricted(&context.admin()).await;
+    // One operation can have many entries, which HTML shows as one row. The empty closures ignore the progress.
     let history = if context.wants_json() {
         history::read(&context.admin(), &query, &|_| {}).await?
     } else {
@@ -68,6 +71,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
         history::ChangeHistory { changes: history::operations(&entries.changes), ..entries }
     };
 
+    // An empty value removes the parameter, so this links to the newest page.
     let link = context.link().with("before", "");
     let page = Page {
         topic,
@@ -83,14 +87,17 @@ pub(crate) async fn list(context: Context) -> Outcome {
     context.page("History", &page)
 }
 
+/// Exports the matching changes from the newest on as CSV, including the routine ones that the page omits.
 async fn download(context: &Context, query: ChangeQuery) -> Outcome {
     let query = ChangeQuery { before_offset: None, limit: MAX_EXPORTED, with_routine: true, ..query };
     let mut history = history::read(&context.admin(), &query, &|_| {}).await?;
     let too_many = format!("the export has only the newest {MAX_EXPORTED} entries; choose fewer days");
 
     let mut csv = export::COLUMNS.join(",") + "\n";
+    // What the export lacks appears in it as an entry of the kind `gap`.
     for change in &export::take_entries(&mut history, &too_many, context.now_ms()) {
         let time = jiff::Timestamp::from_millisecond(change.at_ms).map(|time| format!("{time:.3}"));
+        // A cell is quoted, and escaped so that no spreadsheet takes it for a formula.
         let cells = export::row(change, time.unwrap_or_default()).map(|text| record_filter::csv::cell(&text).0);
         csv += &(cells.join(",") + "\n");
     }
@@ -107,6 +114,7 @@ fn day_ms(context: &Context, name: &str) -> Result<Option<i64>, Error> {
     Ok(Some(start.as_millisecond()))
 }
 
+/// Builds the query from the parameters. On a topic's tab, `topic` replaces `kind` and `name`.
 fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
     let text = |name| Some(context.query(name).to_owned()).filter(|text| !text.is_empty());
     let before_offset = text("before").map(|offset| offset.parse()).transpose();
@@ -121,6 +129,7 @@ fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
         before_offset: before_offset.map_err(no_page)?,
         limit: PAGE_SIZE,
         since_ms: day_ms(context, "from")?,
+        // The last day is included.
         until_ms: day_ms(context, "to")?.map(|start_ms| start_ms + activity_reports::DAY_MS),
     })
 }
@@ -133,6 +142,7 @@ impl Page {
 
     /// Each kind of resource, and whether it is selected.
     fn kinds(&self) -> Vec<(&'static str, bool)> {
+        // A gap is no resource, but marks that entries may be missing.
         let kinds = kind::ALL.into_iter().filter(|listed| *listed != kind::GAP);
         kinds.map(|kind| (kind, self.query.kind.as_deref() == Some(kind))).collect()
     }

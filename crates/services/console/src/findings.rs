@@ -1,4 +1,8 @@
 //! The findings of the `health` crate, as pages show them.
+//!
+//! A *finding* is a problem with its cause and its remedy. It comes from a health check, or from *conditions*, the
+//! problems that nodes have raised themselves. The *subject* of a condition is the topic, group, connector or mirror
+//! that it is about.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +17,7 @@ use crate::frame::{Context, Error, fmt, url};
 use crate::manual;
 use crate::pages::Pages;
 
+/// How the `health` crate formats errors and sizes for the console, which shows no progress.
 pub(crate) const STYLE: Style = Style { error: |error| error.to_string(), size: fmt::bytes, progress: |_, _, _| () };
 
 /// The checks whose findings come first, because clients notice them.
@@ -73,7 +78,9 @@ impl Findings {
         let findings = worst_first(findings);
         let row = |index: usize| Row::new(context, findings[index].clone());
         let mut rows = Vec::new();
+        // A problem is one finding that is the cause, and those that it explains. Both are indexes into `findings`.
         for problem in problems::group(&findings) {
+            // The effects refer to the row of their cause, which is added next.
             let effect_of = Some(rows.len());
             let runbook = problems::runbook(findings[problem.cause].check);
             rows.push(Row {
@@ -103,6 +110,7 @@ impl Findings {
         Findings::of_conditions(context, conditions).await
     }
 
+    /// Removes the links to topics and groups that have no page.
     /// A condition may be about a topic or a group that does not exist.
     pub(crate) async fn without_dead_links(mut self, context: &Context) -> Findings {
         let topics = self.linked(TOPIC);
@@ -117,6 +125,7 @@ impl Findings {
         self
     }
 
+    /// The names in the links whose labels start with `noun`.
     fn linked(&self, noun: &str) -> BTreeSet<String> {
         let links = self.rows.iter().flat_map(|row| &row.subjects);
         links.filter_map(|(label, _)| label.strip_prefix(noun)).map(str::to_owned).collect()
@@ -143,6 +152,7 @@ impl Findings {
     }
 }
 
+/// Sorts errors before warnings, and within each the `WORST_CHECKS` first.
 fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
     let rank = |finding: &Finding| WORST_CHECKS.iter().position(|check| *check == finding.check).unwrap_or(usize::MAX);
     findings.shared_sort_by_key(|finding| (finding.severity, rank(finding)));
@@ -152,8 +162,10 @@ fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
 impl Row {
     fn new(context: &Context, mut finding: Finding) -> Row {
         let config = context.config();
+        // Only the first few partitions are shown, so those of internal topics come last.
         finding.partitions.shared_sort_by_key(|partition| config.is_internal(&partition.topic));
         let is_of_connector = finding.conditions.iter().any(|condition| condition.subject.connector.is_some());
+        // A connector's error can quote records of any topic (`None`), so any masking rule for this user hides it.
         let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
         // A name in the remedy's text may contain backticks, so a condition's own command comes first.
         let quoted = finding.commands().next();
@@ -169,6 +181,7 @@ impl Row {
             check: finding.check,
             problem: sentence(&finding.problem, &finding.conditions),
             since_ms: finding.since_ms(),
+            // A command that can lose records is not offered for copying, so that the user reads the remedy first.
             command: command.filter(|command| !conditions::is_last_resort(command)).map(str::to_owned),
             subjects: subject_links(&finding.conditions),
             cause_sentence: sentence(&cause, &finding.conditions),
@@ -196,6 +209,7 @@ impl Row {
     }
 }
 
+/// The labels and the links of the first `MAX_LINKS` distinct subjects.
 fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
     let mut links = Vec::new();
     for Subject { connector, group, topic, mirror, .. } in conditions.iter().map(|condition| &condition.subject) {
@@ -218,12 +232,14 @@ fn sentence(text: &str, conditions: &[Active]) -> String {
         let Subject { connector, group, topic, mirror, .. } = &condition.subject;
         [connector, group, topic, mirror].into_iter().flatten().chain(condition.values.values())
     });
+    // A name that is only the start of a longer word does not count.
     let starts_with = |name: &String| {
         !name.is_empty() && text.strip_prefix(name.as_str()).is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
     };
     if names.any(starts_with) { text.to_owned() } else { capitalized(text) }
 }
 
+/// Capitalizes a text.
 /// Keeps a first word that looks like a name or a configuration key, such as `orders-0` or `min.insync.replicas`.
 pub(crate) fn capitalized(text: &str) -> String {
     let first = text.split(' ').next().unwrap_or_default().trim_end_matches('.');

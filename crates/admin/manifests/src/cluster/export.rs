@@ -27,10 +27,12 @@ pub struct Export {
 impl Cluster {
     /// Exports all that the caller may see. Any failure other than a missing permission ends it.
     pub fn export(&self) -> Boxed<'_, Result<Export, Problem>> {
+        // The future is boxed so that it is compiled once, and not again in each crate that awaits it.
         Box::pin(async move {
             let mut snapshot = Snapshot::default();
             let mut export = Export::default();
             self.read_all_topics(&mut snapshot, &mut export.denied).await?;
+            // `None` reads all users. The result lists the quotas that belong to no single user, such as a client id's.
             let other_quotas = match self.read_users(None, &mut snapshot).await {
                 Err(problem) if problem.is_denial() => {
                     // Applying a part of a user would remove the rest.
@@ -43,6 +45,7 @@ impl Cluster {
                 listed => listed?,
             };
             if let Some(connect) = &self.connect {
+                // No document adds a connector class to those of the existing connectors, so the second list is empty.
                 connect.read(&connect.list().await?, Vec::new(), &mut snapshot).await;
             }
             if let Some((id, problem)) = snapshot.failures.pop_first() {
@@ -59,6 +62,7 @@ impl Cluster {
             export.separate_user_names();
             for (name, status) in &snapshot.connectors {
                 let config = snapshot.masker.mask_all(&status.config);
+                // Connect reports no target state for a connector that is failed, unassigned or restarting.
                 let state = status.state.unwrap_or(ConnectorState::Running);
                 export.add(Kind::Connector, name, Spec::Connector(Connector { config, state, auto_restart: None }));
             }
@@ -67,6 +71,7 @@ impl Cluster {
         })
     }
 
+    /// Whether `vltava.backup.all.topics` is on. That backup adds overrides to each topic, which an export omits.
     /// The brokers' configuration is read only if a topic has the settings that a backup would give it.
     async fn backs_up_all_topics(&self, snapshot: &Snapshot, denied: &mut Vec<String>) -> Result<bool, Problem> {
         if !snapshot.topics.values().any(may_be_backed_up) {
@@ -86,17 +91,20 @@ impl Cluster {
             .any(|entry| entry.name == "vltava.backup.all.topics" && entry.value.as_deref() == Some("true")))
     }
 
+    /// Reads every topic except the internal ones. A missing permission adds a sentence to `denied`, and is no failure.
     async fn read_all_topics(&self, snapshot: &mut Snapshot, denied: &mut Vec<String>) -> Result<(), Problem> {
         let listed =
             self.admin.list_topics().await.map_err(|error| self.problem(&error).during("cannot list topics"))?;
-        let is_own = |name: &str| name == OWNERS_TOPIC || name == "__remote_log_metadata" || types::is_internal(name);
-        let exported = listed.into_iter().filter(|topic| !topic.is_internal && !is_own(&topic.name));
+        let is_internal =
+            |name: &str| name == OWNERS_TOPIC || name == "__remote_log_metadata" || types::is_internal(name);
+        let exported = listed.into_iter().filter(|topic| !topic.is_internal && !is_internal(&topic.name));
         self.read_topics(&exported.map(|topic| topic.name).collect::<Vec<_>>(), snapshot).await;
         for (id, _) in snapshot.failures.iter().filter(|(_, problem)| problem.is_denial()) {
             denied.push(format!("{id} is left out; it needs DescribeConfigs"));
         }
         snapshot.failures.retain(|_, problem| !problem.is_denial());
 
+        // A reassignment adds replicas for a while. The reassignments show which of them are to stay.
         let unlisted = |error| self.problem(&error).during("cannot list reassignments");
         let reassignments = match self.admin.list_partition_reassignments(None).await.map_err(unlisted) {
             Err(problem) if problem.is_denial() => {
@@ -111,6 +119,7 @@ impl Cluster {
     }
 }
 
+/// Whether the topic has the diskless mode that the backup of all topics sets. A user may have set it too.
 fn may_be_backed_up(state: &TopicState) -> bool {
     state.value("vltava.diskless.direct") == Some("always")
 }
@@ -120,6 +129,7 @@ impl Export {
         self.documents.push(Document::of(ObjectId::new(kind, name), spec));
     }
 
+    /// Adds a topic with its overrides. `has_backup` is whether the backup of all topics is on.
     fn add_topic(&mut self, name: &str, state: &TopicState, has_backup: bool) {
         let (lowest, highest) = state.replicas;
         if lowest != highest {
@@ -140,6 +150,7 @@ impl Export {
     }
 
     /// The documents of `User:a` and `User:CN=a` would both have the name `a`.
+    /// So the second one is named `CN=a`.
     fn separate_user_names(&mut self) {
         let plain = self.documents.iter().filter_map(|document| document.id.user_name());
         let plain: BTreeSet<String> = plain.map(str::to_owned).collect();
@@ -153,6 +164,7 @@ impl Export {
         }
     }
 
+    /// Adds a principal with its ACLs and quotas. Strimzi's format knows no SCRAM mechanism but SCRAM-SHA-512.
     fn add_user(&mut self, principal: &str, state: &UserState) {
         if principal == "User:" {
             return self.omitted.push("the user with an empty name".to_owned());

@@ -2,6 +2,9 @@
 //!
 //! A mirror copies no passwords, so a missing one does not show whether it was deleted. Only the mirror knows that.
 //! Whatever it does not vouch for may have been deleted.
+//!
+//! An *owner* is the name under which a run applies its documents, and a *claim* is its record for one object in
+//! `_vltava_owners`. A password that was deleted by hand may have leaked, so an owner must not set it again.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +34,8 @@ impl Cluster {
             let state = snapshot.users.get(&document.id.name);
             let has_password = state.is_some_and(|state| state.mechanisms.contains(&ScramMechanism::Sha512));
             let is_unclaimed = request.owner.is_some() && !snapshot.claims.contains_key(&document.id);
+            // An unclaimed user without a password may have lost its claim in a restore. The response shows whether
+            // that is possible.
             if has_foreign_password(&document.id, snapshot)
                 || (is_unclaimed && user.password.is_some() && !has_password)
             {
@@ -38,6 +43,7 @@ impl Cluster {
             }
         }
 
+        // If claims were lost, the plan takes the first users of an owner for its former ones.
         let claims = self.owners.all();
         snapshot.owner_has_users =
             claims.iter().any(|(kind, _, claim)| *kind == USER && Some(&claim.owner) == request.owner.as_ref());
@@ -48,10 +54,12 @@ impl Cluster {
         }
     }
 
+    /// Records in the snapshot what has become of these users' passwords in the mirror's source cluster.
     /// The snapshot must have the cluster's id, and the claims on these users.
     pub(super) async fn ask_mirror(&self, ids: &[ObjectId], snapshot: &mut Snapshot) -> Result<(), Problem> {
         for batch in ids.chunks(BATCH) {
             let Some(mirror) = self.describe_passwords(batch).await? else { return Ok(()) };
+            // The broker reports `incomplete` if a restore or a failover has left out `_vltava_owners`.
             snapshot.may_lack_claims = mirror.state == "incomplete";
 
             let values: BTreeMap<&str, &str> =
@@ -65,6 +73,8 @@ impl Cluster {
                     continue;
                 }
                 let Some(value) = id.user_name().and_then(|name| values.get(name)) else { continue };
+                // The value is the SCRAM iteration count at the source. Only an owner sets a password with one of
+                // `OWNER_ITERATIONS`, so any other count shows a password that was set by hand.
                 let at_source = match value.parse::<u32>() {
                     Ok(iterations) if OWNER_ITERATIONS.contains(&iterations) => AtSource::Intact,
                     Ok(_) => AtSource::Replaced,
@@ -76,11 +86,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Asks a broker for the state of these users' passwords in the mirror's source.
     /// `None` if the brokers do not support that.
     async fn describe_passwords(&self, ids: &[ObjectId]) -> Result<Option<Mirror>, Problem> {
         let users = ids.iter().filter_map(ObjectId::user_name);
         let settings = users.map(|name| Setting { name: name.into(), ..Setting::default() }).collect();
-        // The history takes no dry run.
+        // The request only reads. As a dry run, it stays out of the cluster's history of changes.
         let request = MirrorRequest { action: "passwords".into(), settings, dry_run: true, ..MirrorRequest::default() };
         match health::mirrors::request(&self.admin, &request).await {
             Ok(response) => Ok(response.mirrors.into_iter().next()),
@@ -93,5 +104,6 @@ impl Cluster {
 /// Whether an owner has set the user's password in another cluster.
 pub(super) fn has_foreign_password(id: &ObjectId, snapshot: &Snapshot) -> bool {
     let claim = snapshot.claims.get(id).filter(|_| id.kind == Kind::User);
+    // `is_about` is false for a claim that has the id of another cluster.
     claim.is_some_and(|claim| claim.credential == Some(Credential::Password) && !snapshot.is_about(claim, id))
 }

@@ -1,4 +1,7 @@
 //! The I/O around a plan: reading a snapshot, validating, executing and exporting.
+//!
+//! An *owner* is the name under which a run applies its documents. The *owners* are the content of the topic
+//! `_vltava_owners`, which has a *claim* for each owned object. A plan has one *step* for each object.
 
 mod caller;
 mod connect;
@@ -89,10 +92,13 @@ impl Cluster {
             let mut snapshot = Snapshot { claims: self.known_claims(request.scope()), ..Snapshot::default() };
 
             let mut ids = request.removed(&snapshot.claims);
+            // A document that an annotation pauses or unmanages changes nothing, so its object is not read.
             let managed = || request.documents.iter().filter(|document| document.mode == Mode::Managed);
             ids.extend(managed().map(|document| document.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 
+            // A user's claim has the id of the cluster in which it was written. That tells it from one that a mirror
+            // has copied.
             if ids.iter().any(|id| id.kind == Kind::User) {
                 snapshot.cluster_id = self.cluster_id().await?;
             }
@@ -101,6 +107,7 @@ impl Cluster {
             self.read_topic_details(request, &mut snapshot).await;
 
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
+            // The id is empty if the request is about no user.
             if !snapshot.cluster_id.is_empty() {
                 self.read_former_passwords(request, &mut snapshot).await;
             }
@@ -109,6 +116,7 @@ impl Cluster {
             self.compare_passwords(request, &mut snapshot).await;
 
             if let Some(connect) = &self.connect {
+                // The class of a connector decides which of its keys are passwords, and must be masked.
                 let classes = managed().filter_map(|document| match &document.spec {
                     Spec::Connector(connector) => {
                         Some((document.id.name.clone(), connector.config.get("connector.class")?.clone()))
@@ -117,6 +125,7 @@ impl Cluster {
                 });
                 connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;
                 snapshot.recognize_connect_cluster(request);
+                // A worker masks the stored secrets, so only the worker can compare them with those of the documents.
                 for document in managed() {
                     let Spec::Connector(desired) = &document.spec else { continue };
                     let Some(status) = snapshot.connectors.get_mut(&document.id.name) else { continue };
@@ -128,7 +137,8 @@ impl Cluster {
     }
 
     async fn cluster_id(&self) -> Result<String, Problem> {
-        Ok(self.admin.describe_cluster(false).await.map_err(|error| self.problem(&error))?.cluster_id)
+        let include_fenced = false;
+        Ok(self.admin.describe_cluster(include_fenced).await.map_err(|error| self.problem(&error))?.cluster_id)
     }
 
     /// Lets the brokers and the Connect worker validate the steps, and records their problems. It changes nothing.
@@ -152,6 +162,8 @@ impl Cluster {
         Ok(plan)
     }
 
+    /// Converts a broker's error. The problem is stale if the error shows that a topic has changed since the snapshot,
+    /// so that a new plan may succeed.
     fn problem(&self, error: &AdminError) -> Problem {
         use ErrorCode::{InvalidPartitions, TopicAlreadyExists, UnknownTopicOrPartition};
         let code = error.code();

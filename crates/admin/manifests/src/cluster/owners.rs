@@ -1,4 +1,9 @@
 //! Writes the ownership records. `activity::owners` has their format, and reads them.
+//!
+//! A *claim* is the record of one owner for one object. If several owners have claimed an object, the earliest claim
+//! counts. Its `since` is the offset of the owner's first record, so a rewrite must pass it on to keep that rank.
+//! A *reservation* is a claim that only keeps the name of a removed TLS user from being used again.
+//! The futures are boxed so that they are compiled once, and not again in each crate that awaits them.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +16,7 @@ use crate::plan::owned_by;
 use crate::snapshot::{CLEANUP_POLICY, PROTECTION};
 use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Step};
 
+/// The replication factor of `_vltava_owners` in a cluster with enough brokers.
 const MAX_REPLICAS: usize = 3;
 
 impl Cluster {
@@ -50,6 +56,7 @@ impl Cluster {
     }
 
     /// Records what an owner has seen of its objects' documents. Other owners' objects are left out.
+    /// A `Presence` says whether the document exists, is gone, or was deleted while the operator watched.
     pub fn set_presence<'a>(
         &'a mut self,
         owner: &'a str,
@@ -69,6 +76,7 @@ impl Cluster {
     }
 
     /// Writes the owner's claims again that had an earlier version's hash of secrets at the last read.
+    /// The new records lack that hash, the fingerprint, because every team may read the topic.
     pub fn remove_fingerprints<'a>(&'a mut self, owner: Option<&'a str>, observer: &'a dyn Observer) -> Boxed<'a, ()> {
         Box::pin(async move {
             let mut records = Vec::new();
@@ -85,6 +93,7 @@ impl Cluster {
 
     /// Takes back the claim of an accepted step that will not be executed. Otherwise the deletion of its document would
     /// remove an object that the owner has never had.
+    /// A step is accepted once its claim has been written.
     pub fn withdraw<'a>(&'a mut self, id: &'a ObjectId, step: &'a Step) -> Boxed<'a, Result<(), Problem>> {
         Box::pin(async move {
             let Ownership::Claim(claim) = &step.ownership else { return Ok(()) };
@@ -102,6 +111,7 @@ impl Cluster {
             return Ok(());
         }
         let operation = format!("cannot write to the topic {OWNERS_TOPIC}");
+        // The id is `None` while the topic does not exist.
         if self.owners.topic_id.is_none() {
             self.create_owners_topic().await.map_err(|error| self.problem(&error).during(&operation))?;
         }
@@ -110,6 +120,7 @@ impl Cluster {
         self.owners.read(&self.admin).await.map_err(|error| self.unreadable(&error))
     }
 
+    /// Fails if the cleanup policy of `_vltava_owners` deletes records. A configuration that cannot be read passes.
     /// A client may have created the topic with the defaults. Its records would then expire.
     async fn check_compacted(&self) -> Result<(), Problem> {
         let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
@@ -123,10 +134,12 @@ impl Cluster {
         }
     }
 
+    /// Creates `_vltava_owners` with as many replicas as the cluster allows, up to `MAX_REPLICAS`.
     async fn create_owners_topic(&mut self) -> Result<(), AdminError> {
         // A broker that is down counts too, or the topic would have too few replicas for good. Before version 4.0,
         // Apache Kafka does not list such brokers.
-        let brokers = match self.admin.describe_cluster(true).await {
+        let include_fenced = true;
+        let brokers = match self.admin.describe_cluster(include_fenced).await {
             Ok(cluster) => cluster.nodes.len(),
             Err(_) => self.admin.nodes().await?.len(),
         };
@@ -143,6 +156,7 @@ impl Cluster {
         }
     }
 
+    /// Creates the topic with one partition and, where possible, with deletion protection. It may exist already.
     async fn create_owners_topic_with(&mut self, replicas: i16) -> Result<(), AdminError> {
         let topic = NewTopic::new(OWNERS_TOPIC, 1, replicas).config(CLEANUP_POLICY, "compact");
 
@@ -158,15 +172,17 @@ impl Cluster {
         match outcome {
             Some(Ok(created)) => self.owners.topic_id = Some(created.id),
             Some(Err(error)) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
-            // The next refresh finds the id.
+            // Another run has created it. The placeholder marks it as existing, and the next refresh finds the id.
             _ => self.owners.topic_id = Some(Uuid::default()),
         }
         Ok(())
     }
 
+    /// Writes the records in order, and waits until all are acknowledged. A record without a value is a tombstone.
     async fn produce(&self, records: &[Record]) -> Result<(), Problem> {
         let mut config = ProducerConfig::new(self.client.clone());
         config.max_block = self.admin.timeout();
+        // A producer requires a delivery timeout of at least its request timeout plus its linger time.
         config.delivery_timeout = self.admin.timeout().max(config.client.request_timeout + config.linger);
         let producer = Producer::new(config).map_err(|error| Problem::new(error.to_string()))?;
         let failed =
@@ -193,6 +209,7 @@ impl Cluster {
         let refreshed = self.refresh_owners().await;
         for (id, step) in plan.steps.iter_mut().filter(|(_, step)| is_selected(step)) {
             let owner = self.claim_on(id).map(|claim| &claim.owner);
+            // A change to this run's own owner is no conflict.
             let is_own = owner.is_some() && owner == plan.owner.as_ref();
             if let Err(problem) = &refreshed {
                 step.fail(problem.clone());
@@ -212,6 +229,7 @@ impl Cluster {
             let own = self.claim_on(id).filter(|claim| claim.owner == owner);
             let since = own.map(|claim| claim.since);
             let record = |claim: &Claim| claim.record(id.kind.name(), &id.name, since);
+            // A claim that is stored already needs no record. The tombstone is kept in case the claim loses a race.
             if own.map(record) != Some(record(claim)) {
                 records.push(record(claim));
                 claimed.push((id.clone(), claim.tombstone(id.kind.name(), &id.name)));
@@ -219,6 +237,7 @@ impl Cluster {
         }
         let written = self.write_owners(&records).await;
 
+        // The write has also read the log back, so the claim that counts shows who has won each object.
         let mut withdrawn = Vec::new();
         for (id, tombstone) in claimed {
             let problem = match (&written, self.claim_on(&id)) {
@@ -232,7 +251,7 @@ impl Cluster {
             };
             plan.steps.get_mut(&id).expect("the id is from the plan").fail(problem);
         }
-        // A later claim has no effect even if it stays, and the release of the object deletes it.
+        // The result is ignored: a losing claim has no effect even if it stays, and the object's release deletes it.
         _ = self.write_owners(&withdrawn).await;
     }
 
@@ -242,6 +261,7 @@ impl Cluster {
         for step in steps.filter(|step| step.change.user.credential == Some(credential)) {
             let Ownership::Claim(claim) = &mut step.ownership else { continue };
             claim.credential = Some(credential);
+            // The user has been removed, so the claim that reserves its name has no document.
             if claim.is_reservation() {
                 claim.presence = Presence::Orphaned;
             }
@@ -256,12 +276,15 @@ impl Cluster {
             let claims = self.owners.claims_on(id.kind.name(), &id.name);
             let (own, others): (Vec<&Claim>, _) =
                 claims.iter().partition(|claim| Some(&claim.owner) == plan.owner.as_ref());
+            // Only the owner whose claim counts may release an object.
             if self.claim_on(id).is_none_or(|claim| Some(&claim.owner) != plan.owner.as_ref()) {
                 continue;
             }
+            // A connector that is also in another Connect cluster keeps a claim for that cluster.
             if let Some(claim) = &step.remaining_claim {
                 records.push(claim.record(id.kind.name(), &id.name, Some(claim.since)));
             } else {
+                // The own claim is deleted last, so that no other claim counts in between.
                 records.extend(others.into_iter().chain(own).map(|claim| claim.tombstone(id.kind.name(), &id.name)));
             }
         }

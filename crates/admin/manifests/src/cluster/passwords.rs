@@ -27,6 +27,7 @@ impl Cluster {
         if candidates.is_empty() {
             return;
         }
+        // One broker's comparison is enough. If none can compare, the passwords stay unknown.
         let mut results = None;
         for node in self.admin.nodes().await.unwrap_or_default() {
             results = self.compare_on(node.id, &candidates).await;
@@ -38,11 +39,13 @@ impl Cluster {
         for (candidate, compared) in candidates.iter().zip(results.unwrap_or_default()) {
             let state = snapshot.users.get_mut(&format!("User:{}", candidate.user)).expect("a candidate has a user");
             *state.has_same_password.get_or_insert(true) &= compared.is_equal;
+            // A credential with such an end is in a rotation, and still accepts its old password.
             state.has_old_password |= compared.has_old_password_end_ms();
         }
     }
 
     /// Returns one result for each candidate.
+    /// `None` if this broker cannot compare passwords, or does not respond.
     async fn compare_on(
         &self,
         broker: NodeId,
@@ -56,8 +59,11 @@ impl Cluster {
                 mechanism: check.hash.code(),
                 ..password_query::Credential::default()
             }));
+            // The first query has no check values, and returns the salt and the iteration count of each credential.
             let stored = self.query_passwords(broker, &query).await?;
 
+            // The second query has a check value for each password. It identifies the credential, but lets no
+            // eavesdropper authenticate.
             for ((queried, candidate), stored) in query.credentials.iter_mut().zip(batch).zip(stored) {
                 // A credential that has just been deleted has no iterations, and so differs.
                 let iterations = u32::try_from(stored.iterations).unwrap_or_default();
@@ -66,7 +72,7 @@ impl Cluster {
                         ScramCredential::of_password(candidate.hash, candidate.password, &stored.salt, iterations);
                     queried.check_value = own.check_value().into();
                 }
-                // Hashing takes milliseconds, and the operator renews its Lease on this thread.
+                // Hashing takes milliseconds, and must not delay the operator, which renews its Lease on this thread.
                 tokio::task::yield_now().await;
             }
             results.extend(self.query_passwords(broker, &query).await?);
@@ -74,6 +80,7 @@ impl Cluster {
         Some(results)
     }
 
+    /// Returns one result for each queried credential, or `None` if the request fails or the broker ignores the query.
     async fn query_passwords(&self, broker: NodeId, query: &PasswordQuery) -> Option<Vec<password_report::Credential>> {
         let mut request = DescribeActivityRequest::default();
         request.set_password_query(query);
@@ -83,6 +90,7 @@ impl Cluster {
     }
 }
 
+/// Pairs each stored credential of a managed user with its document's password. A dry run may lack the password's text.
 fn candidates<'a>(request: &'a Request, snapshot: &Snapshot) -> Vec<Candidate<'a>> {
     // Of several documents for one user, the first with a password counts.
     let mut passwords = BTreeMap::new();

@@ -1,4 +1,7 @@
 //! Reads topics into a snapshot. What needs a permission on the cluster is read only if a plan depends on it.
+//!
+//! A *watched key* is a topic key, such as `retention.ms`, whose inherited value a plan needs to tell whether a change
+//! is risky. An *override* is a value that is set on the topic itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +44,9 @@ impl Cluster {
         for (name, described) in self.admin.describe_topics(names.to_vec()).await {
             match described {
                 Ok(topic) => {
+                    // The replicas are counted without reassignments here. `read_reassignments` corrects that where it
+                    // matters. `is_moving` marks a change of the replication factor that an earlier run has not
+                    // finished.
                     let state = TopicState {
                         id: topic.id,
                         partitions: topic.partitions.len() as i32,
@@ -56,6 +62,7 @@ impl Cluster {
 
         // With two requests in flight, the broker builds one response while the client decodes the other.
         let resources: Vec<ConfigResource> = snapshot.topics.keys().map(ConfigResource::topic).collect();
+        // Up to one batch of topics goes into the first half alone.
         let (first, second) = resources.split_at(resources.len().min(BATCH.max(resources.len() / 2)));
         let (first, second) = tokio::join!(self.read_settings(first), self.read_settings(second));
         for (name, settings) in first.into_iter().chain(second) {
@@ -91,6 +98,8 @@ impl Cluster {
         self.describe_configs(vec![ConfigResource::broker(broker)]).await.into_values().next().ok_or_else(unanswered)?
     }
 
+    /// Records that a topic's state is unknown. A topic that does not exist is only left out, so that a plan creates
+    /// it.
     fn note_failure(&self, name: &str, error: &AdminError, operation: &str, snapshot: &mut Snapshot) {
         snapshot.topics.remove(name);
         if !is_deleted(error) {
@@ -107,10 +116,12 @@ impl Cluster {
         // The topics that would inherit a watched key, and those among them that would also lose replicas.
         let mut inheriting = Vec::new();
         let mut shrinking = Vec::new();
+        // A request that only adds changes no replicas and removes no override.
         for document in request.documents.iter().filter(|_| !request.add_only) {
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(&document.id.name)) else {
                 continue;
             };
+            // `state.replicas` is the lowest and the highest replication factor among the topic's partitions.
             if desired.replicas.is_some_and(|count| (count, count) != state.replicas) {
                 resized.push(document.id.name.clone());
             }
@@ -152,6 +163,8 @@ impl Cluster {
     }
 
     /// Finds the topics without any record among those whose adoption sets a watched key that they inherit.
+    /// An adoption is an owner's first run for an existing topic. It may change such a key only if no record is at
+    /// stake.
     async fn read_unused(&self, request: &Request, snapshot: &mut Snapshot) {
         let mut partitions = Vec::new();
         for document in
@@ -171,6 +184,7 @@ impl Cluster {
         let mut is_unused: BTreeMap<String, bool> = BTreeMap::new();
         let admin = self.admin.within(OFFSETS_TIMEOUT);
         for (partition, listed) in admin.list_offsets(partitions, IsolationLevel::ReadUncommitted).await {
+            // With a log end offset of 0, the partition has never had a record.
             let is_empty = listed.is_ok_and(|listed| listed.offset == Some(0));
             *is_unused.entry(partition.topic.to_string()).or_insert(true) &= is_empty;
         }
@@ -179,7 +193,9 @@ impl Cluster {
         }
     }
 
+    /// Records for each topic the mirror that still copies it. A plan leaves such a topic alone.
     async fn read_mirrors(&self, snapshot: &mut Snapshot) {
+        // Only a mirror's copy has the entry `FORMER_IDS`, which lists the ids that it had in other clusters.
         let copies = snapshot.topics.iter().filter(|(_, state)| state.setting(FORMER_IDS).is_some());
         let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
         if copies.is_empty() {
@@ -204,6 +220,7 @@ impl Cluster {
     }
 
     /// A partition that is being reassigned has additional replicas. They do not count.
+    /// So this counts the replicas of these topics again, as they will be after the reassignments.
     pub(super) async fn read_reassignments(&self, names: &[String], snapshot: &mut Snapshot) -> Result<(), AdminError> {
         if names.is_empty() {
             return Ok(());
@@ -221,9 +238,11 @@ impl Cluster {
     async fn read_defaults(&self) -> Result<BTreeMap<String, String>, AdminError> {
         let entries = self.broker_config().await?;
         let mut defaults = BTreeMap::new();
+        // In reverse order, the first broker key with a value overwrites the others.
         for (key, broker_key, factor) in BROKER_KEYS.into_iter().rev() {
             let value = entries.iter().find(|entry| entry.name == broker_key).and_then(|entry| entry.value.clone());
             let Some(value) = value else { continue };
+            // -1 means no limit in every unit, so it must not be scaled. A value that is no number stays as it is.
             let scaled = value.parse::<i64>().map(|number| number.saturating_mul(factor).max(-1).to_string());
             defaults.insert(key.to_owned(), scaled.unwrap_or(value));
         }
@@ -231,6 +250,7 @@ impl Cluster {
     }
 }
 
+/// The lowest and the highest replication factor among a topic's partitions, once these reassignments are complete.
 fn replica_counts(topic: &TopicDescription, reassignments: &BTreeMap<TopicPartition, Reassignment>) -> (i16, i16) {
     let mut counts = (i16::MAX, 0);
     for partition in &topic.partitions {

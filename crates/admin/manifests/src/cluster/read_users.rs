@@ -18,11 +18,14 @@ impl Cluster {
         }
         snapshot.caller = self.caller().await;
 
+        // A change to one of the caller's principals, such as `User:*`, must not lock the caller out. That check needs
+        // the ACLs of all of them.
         let mut selected = principals.to_vec();
         let own = snapshot.caller.as_ref().map(|caller| caller.principals()).unwrap_or_default();
         if own.iter().any(|principal| principals.contains(principal)) {
             selected.extend(own);
         }
+        // The filter `None` lists all principals.
         let filters = match selected.len() <= MAX_FILTERED {
             true => selected.iter().map(|principal| Some(principal.as_str())).collect(),
             false => vec![None],
@@ -39,6 +42,8 @@ impl Cluster {
     }
 
     /// Reads the super users if one of these principals may be adopted. Apache Kafka hides them.
+    /// An adoption is an owner's first run for a user, and must not take over a super user. This also reads whether the
+    /// brokers have rules that map a certificate's subject to another name.
     pub(super) async fn read_super_users(&self, principals: &[String], snapshot: &mut Snapshot) {
         let mut ids: Vec<ObjectId> = principals.iter().map(|principal| ObjectId::new(Kind::User, principal)).collect();
         ids.retain(|id| snapshot.is_adoption(id) && !snapshot.failures.contains_key(id));
@@ -68,6 +73,7 @@ impl Cluster {
             return;
         }
         for id in request.documents.iter().map(|document| &document.id) {
+            // The usual rules map `User:CN=a` to `User:a`, which may be another team's user.
             let Some(mapped) = id.without_cn().filter(|_| snapshot.is_adoption(id)) else { continue };
             if let Err(problem) = self.read_users(Some(&mapped.name), snapshot).await {
                 snapshot.failures.insert(id.clone(), problem);
@@ -85,6 +91,7 @@ impl Cluster {
         self.read_acls(principal, snapshot).await.map_err(|error| failed("cannot list ACLs", error))?;
 
         let name = principal.and_then(|principal| principal.strip_prefix("User:"));
+        // A principal that is no user, such as a group, has only ACLs.
         if principal.is_some() && name.is_none() {
             return Ok(Vec::new());
         }
@@ -105,10 +112,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Reads the SCRAM mechanisms and iteration counts of one user, or of all.
     async fn read_credentials(&self, name: Option<&str>, snapshot: &mut Snapshot) -> Result<(), AdminError> {
         let names = Vec::from_iter(name.map(str::to_owned));
         for (name, credentials) in self.admin.describe_scram_credentials(names).await? {
             match credentials {
+                // The user has no SCRAM credential.
                 Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
                 credentials => {
                     let state = user(snapshot, &name);
@@ -119,10 +128,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Reads the quotas of one user, or of all. Returns the other entities with quotas, such as client ids.
     async fn read_quotas(&self, name: Option<&str>, snapshot: &mut Snapshot) -> Result<Vec<QuotaEntity>, AdminError> {
         let mut filter = QuotaFilter::default();
         if let Some(name) = name {
             filter.parts.insert(QuotaEntityKind::User, QuotaMatch::Exactly(name.to_owned()));
+            // A strict filter omits the entities that combine the user with a client id.
             filter.is_strict = true;
         }
 
@@ -130,6 +141,7 @@ impl Cluster {
         for (entity, quotas) in self.admin.describe_client_quotas(&filter).await? {
             match entity.0.get(&QuotaEntityKind::User) {
                 _ if quotas.is_empty() => {}
+                // The inner `None` would be the default user, which no document can name.
                 Some(Some(name)) if entity.0.len() == 1 => user(snapshot, name).quotas = quotas,
                 _ => others.push(entity),
             }

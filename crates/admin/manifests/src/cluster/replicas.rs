@@ -24,6 +24,7 @@ const MAX_MOVES: usize = 50;
 /// Each topic and its new replication factor.
 type Targets = Vec<(String, i16)>;
 
+/// The new factors of the steps without a problem. `is_selected` gets whether the factor shrinks.
 fn targets(plan: &Plan, is_selected: &dyn Fn(bool) -> bool) -> Targets {
     let mut targets = Vec::new();
     for (id, step) in plan.runnable() {
@@ -45,6 +46,7 @@ fn problem_of(finding: &Finding) -> Problem {
 }
 
 impl Cluster {
+    /// Plans all moves without starting them, only to record the problems in the steps.
     pub(super) async fn validate_replicas(&self, plan: &mut Plan) {
         let targets = targets(plan, &|_| true);
         if !targets.is_empty() {
@@ -52,7 +54,8 @@ impl Cluster {
         }
     }
 
-    /// Changes the factors that shrink, or else the others.
+    /// Changes the factors that shrink if `shrinks` is set, and otherwise those that grow.
+    /// A run changes the configurations in between, so that `min.insync.replicas` never exceeds the factor.
     pub(super) async fn change_replicas(&mut self, plan: &mut Plan, shrinks: bool, observer: &dyn Observer) {
         let selected = |plan: &Plan| targets(plan, &|is_shrinking| is_shrinking == shrinks);
         let targets = selected(plan);
@@ -61,6 +64,7 @@ impl Cluster {
         }
         let Some((layout, moves)) = self.plan_moves(plan, &targets).await else { return };
 
+        // Planning has failed the steps of the topics that cannot change, so these are no targets any more.
         let targets = selected(plan);
         if !targets.is_empty()
             && let Err(problem) = self.run_moves(&targets, &layout, &moves, observer).await
@@ -70,25 +74,26 @@ impl Cluster {
     }
 
     /// Returns the moves of the topics that can change. The other topics get a problem.
+    /// The snapshot is the layout from which they were planned. `None` if that cannot be read, which fails all targets.
     async fn plan_moves(&self, plan: &mut Plan, targets: &Targets) -> Option<(Snapshot, Vec<Move>)> {
         let layout = self.read_layout().await.map_err(|problem| fail(plan, targets, &problem)).ok()?;
         let (mut brokers, mut partitions) = planner_input(&layout, &Placement::default());
 
-        let mut all = Vec::new();
+        let mut all_moves = Vec::new();
         for target @ (name, factor) in targets {
-            let own: Vec<_> = partitions.extract_if(.., |partition| *partition.key.topic == **name).collect();
+            let of_topic: Vec<_> = partitions.extract_if(.., |partition| *partition.key.topic == **name).collect();
             let factor = NonZeroUsize::new(*factor as usize).expect("a document's factor is positive");
-            let planned = change_factor(&brokers, &own, factor)
+            let planned = change_factor(&brokers, &of_topic, factor)
                 .map_err(|obstacles| {
                     explain(obstacles, &brokers, format_size).first().map(problem_of).unwrap_or_default()
                 })
                 .and_then(|moves| check_isr(&layout, name, &moves).map(|()| moves));
             match planned {
-                Ok(moves) => all.extend(moves.into_iter().inspect(|planned| reserve(&mut brokers, planned))),
+                Ok(moves) => all_moves.extend(moves.into_iter().inspect(|planned| reserve(&mut brokers, planned))),
                 Err(problem) => fail(plan, std::slice::from_ref(target), &problem),
             }
         }
-        Some((layout, all))
+        Some((layout, all_moves))
     }
 
     /// Reads the brokers and the partitions, and checks that no other run is moving replicas.
@@ -97,17 +102,21 @@ impl Cluster {
         let style = Style { error: self.explain, size: format_size, progress: |_, _, _| {} };
         let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|error| self.problem(&error.error))?;
 
-        // The planner would wait for these moves, and then remove their throttle.
+        // The planner would wait for another client's moves, and then remove their throttle.
         if let Some(other) = run::in_progress(&layout).iter().find(|running| !self.owners.is_moving(&running.key.topic))
         {
             return Err(Problem::new(format!("{} is being reassigned; apply again when that has finished", other.key)));
         }
+        // A conflict is a rate that an administrator has set on a broker, which this run would overwrite.
         if let Some(finding) = Throttle::new(&layout, self.throttle).conflict() {
             return Err(Problem::new(format!("{}, or use --throttle none", problem_of(&finding))));
         }
+        // A reassignment is stuck if it adds a replica on a broker that is down.
         stuck(&layout).map_or(Ok(layout), |finding| Err(problem_of(&finding)))
     }
 
+    /// Marks the topics in `_vltava_owners`, waits for the moves, and removes the marks. After a failure the marks
+    /// stay.
     async fn run_moves(
         &mut self,
         targets: &Targets,
@@ -119,7 +128,9 @@ impl Cluster {
         self.write_owners(&marks(true)).await?;
 
         let mut throttle = Throttle::new(layout, self.throttle);
-        let moved = run::execute(&self.admin, &Relay(observer), &mut throttle, moves, MAX_MOVES, false).await;
+        let elects_all_leaders = false;
+        let moved =
+            run::execute(&self.admin, &Relay(observer), &mut throttle, moves, MAX_MOVES, elects_all_leaders).await;
         moved.map_err(|error| self.problem(&error.error))?;
         self.write_owners(&marks(false)).await
     }
@@ -136,6 +147,7 @@ fn reserve(brokers: &mut [reassignment::plan::Broker], planned: &Move) {
 fn check_isr(layout: &Snapshot, topic: &str, moves: &[Move]) -> Result<(), Problem> {
     let partitions: Vec<_> = layout.partitions.iter().filter(|partition| *partition.key.topic == *topic).collect();
     for planned in moves.iter().filter(|planned| planned.to.len() < planned.from.len()) {
+        // A partition with a reassignment in progress is not checked.
         let settled =
             partitions.iter().find(|partition| partition.key == planned.key && partition.reassignment.is_none());
         if let Some(id) = settled.and_then(|settled| planned.to.iter().find(|id| !settled.isr.contains(id))) {
@@ -146,6 +158,7 @@ fn check_isr(layout: &Snapshot, topic: &str, moves: &[Move]) -> Result<(), Probl
     Ok(())
 }
 
+/// Passes the progress of the moves on to the run's observer.
 struct Relay<'a>(&'a dyn Observer);
 
 impl run::Observer for Relay<'_> {

@@ -12,6 +12,7 @@ use crate::{Kind, ObjectId, Ownership, Plan};
 const BATCH_PARTITIONS: i64 = 500;
 
 /// How many of the leading items fit into one request. A large item gets a request of its own.
+/// Each item is the partition count of one topic.
 fn batch_length(partitions: &mut dyn Iterator<Item = i32>) -> usize {
     let mut sum = 0;
     let fitting = partitions.take_while(|count| {
@@ -28,6 +29,7 @@ impl Cluster {
         self.add_partitions(plan, Execution::ValidateOnly).await;
     }
 
+    /// Creates the plan's new topics in batches, or only validates them. A topic that is rejected fails its step.
     pub(super) async fn create_topics(&self, plan: &mut Plan, execution: Execution, observer: Option<&dyn Observer>) {
         let mut left: Vec<NewTopic> =
             plan.runnable().iter().filter_map(|(_, step)| step.change.topic.create.clone()).collect();
@@ -35,6 +37,7 @@ impl Cluster {
         while !left.is_empty() {
             observer
                 .inspect(|observer| observer.progress((total - left.len()) as u64, total as u64, "creating topics"));
+            // A topic with the brokers' default partition count is counted as one partition.
             let rest = left.split_off(batch_length(&mut left.iter().map(|topic| topic.partitions.unwrap_or(1))));
             for (name, outcome) in self.admin.create_topics(std::mem::replace(&mut left, rest), execution).await {
                 let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::Topic, &name)) else { continue };
@@ -42,6 +45,8 @@ impl Cluster {
                     Err(error) => step.fail(self.problem(&error)),
                     Ok(_) if execution == Execution::ValidateOnly => {}
                     Ok(created) => {
+                        // The owner's claim was written before the topic had an id. A later phase writes it again with
+                        // the id.
                         step.topic_id = Some(created.id);
                         if let Ownership::Claim(claim) = &mut step.ownership {
                             claim.identity = created.id.to_string();
@@ -66,6 +71,7 @@ impl Cluster {
         }
     }
 
+    /// Raises the partition counts. The controller chooses the brokers of the new partitions.
     pub(super) async fn add_partitions(&self, plan: &mut Plan, execution: Execution) {
         let mut totals = Vec::new();
         for (id, step) in plan.runnable() {
@@ -96,6 +102,7 @@ impl Cluster {
             let outcomes = self.admin.delete_topics_by_id(batch.iter().map(|(_, topic_id)| *topic_id)).await;
             for (name, topic_id) in batch {
                 match outcomes.get(topic_id) {
+                    // A topic that is gone already is no failure.
                     Some(Err(error)) if !is_deleted(error) => self.fail(plan, Kind::Topic, name, error),
                     _ => {}
                 }

@@ -1,4 +1,7 @@
 //! Gives objects to another owner, without a change to the objects.
+//!
+//! An owner's *claim* is its record for an object in `_vltava_owners`. The new owner's first run after a *checked*
+//! transfer is an adoption, which must take nothing from the object. After a *forced* transfer it may.
 
 use super::former_passwords::has_foreign_password;
 use super::{Boxed, Cluster};
@@ -10,6 +13,7 @@ impl Cluster {
     ///
     /// With `records_ids`, the topics must exist, and their present ids are recorded. Otherwise the recorded ids stay,
     /// except that a forced transfer records the id of a mirror's copy.
+    /// The command sets `records_ids` if the objects were named one by one, and not selected by their former owner.
     pub fn transfer<'a>(
         &'a mut self,
         ids: &'a [ObjectId],
@@ -17,10 +21,12 @@ impl Cluster {
         records_ids: bool,
         transfer: Transfer,
     ) -> Boxed<'a, Result<(), Problem>> {
+        // The future is boxed so that it is compiled once, and not again in each crate that awaits it.
         Box::pin(async move {
             let topics = ids.iter().filter(|id| records_ids && id.kind == Kind::Topic).map(|id| id.name.clone());
             let described = self.admin.describe_topics(topics.collect::<Vec<_>>()).await;
             let mut snapshot = Snapshot::default();
+            // The settings of a topic show whether it is a mirror's copy.
             if transfer == Transfer::Forced && !records_ids {
                 let topics = ids.iter().filter(|id| id.kind == Kind::Topic).map(|id| id.name.clone());
                 self.read_topics(&topics.collect::<Vec<_>>(), &mut snapshot).await;
@@ -30,6 +36,7 @@ impl Cluster {
             }
             let cluster_id = self.cluster_id().await?;
             self.refresh_owners().await?;
+            // Only the mirror knows what has become of a password that an owner has set in another cluster.
             if transfer == Transfer::Forced {
                 snapshot.cluster_id.clone_from(&cluster_id);
                 snapshot.claims = self.known_claims(Some(ids.iter().collect()));
@@ -58,7 +65,7 @@ impl Cluster {
                     Some(Err(error)) => return Err(self.problem(error).during(&id.to_string())),
                     None => {}
                 }
-                // With its source's id, the next run would check the copy like any adoption.
+                // If the claim kept the id of the source topic, the next run would check the copy like any adoption.
                 let state = snapshot.topics.get(&id.name).filter(|_| id.kind == Kind::Topic);
                 if let Some(copy) = state.filter(|state| state.is_copy_of(&claim)) {
                     claim.identity = copy.id.to_string();
@@ -75,6 +82,7 @@ impl Cluster {
             }
             self.write_owners(&records).await?;
 
+            // The write has also read the log back, which shows a concurrent change of the owner.
             match ids.iter().find(|id| self.claim_on(id).is_none_or(|claim| claim.owner != owner)) {
                 Some(id) => Err(Problem::new(format!("another run has just changed the owner of {id}; try again"))),
                 None => Ok(()),
@@ -82,6 +90,7 @@ impl Cluster {
         })
     }
 
+    /// Fails for a user without a claim, a password, an ACL or a quota, because its name is probably misspelt.
     async fn check_user_exists(&self, id: &ObjectId) -> Result<(), Problem> {
         if self.claim_on(id).is_some() {
             return Ok(());
@@ -97,7 +106,9 @@ impl Cluster {
     }
 }
 
-/// Only a user that is named by itself may get a removed credential back.
+/// Prepares a user's claim in a forced transfer, by dropping the recorded credential that would fail the next run.
+/// Only a user that is named by itself (`is_named`) may get a removed credential back. For any other, the mirror must
+/// have seen that the password was intact in its source.
 fn accept_user(claim: &mut Claim, id: &ObjectId, snapshot: &Snapshot, is_named: bool) {
     let at_source = snapshot.at_source.get(id).copied();
     claim.credential.take_if(|credential| match credential {
@@ -106,6 +117,7 @@ fn accept_user(claim: &mut Claim, id: &ObjectId, snapshot: &Snapshot, is_named: 
         Credential::Certificate => false,
     });
     // The source's id lets the next run find out again what has happened to the password there.
+    // Any other claim gets the id of this cluster.
     if claim.credential != Some(Credential::Password) || at_source.is_none() {
         claim.identity.clone_from(&snapshot.cluster_id);
     }

@@ -16,17 +16,20 @@ const BATCH_PASSWORDS: usize = 50;
 /// No ACL has this principal, because it has no type.
 const NO_PRINCIPAL: &str = "vltava-apply-checks-its-permission";
 
+/// Whether the step changes ACLs or SCRAM credentials, which needs Alter on the cluster.
 fn alters_access(step: &Step) -> bool {
     let change = &step.change.user;
     !change.added.is_empty() || !change.removed.is_empty() || !change.revoked.is_empty() || change.password.is_some()
 }
 
+/// The ACLs with this permission from the steps without a problem. `part` selects a step's added or removed ones.
 fn selected_acls(plan: &Plan, permission: Permission, part: fn(&Step) -> &[Acl]) -> Vec<Acl> {
     let all = plan.runnable().into_iter().flat_map(|(_, step)| part(step));
     all.filter(|acl| acl.permission == permission).cloned().collect()
 }
 
 /// A step's rotation of a password.
+/// The user gets the new password, and the old one stays valid for `keep_old`.
 struct Rotation {
     user: String,
     password: String,
@@ -57,6 +60,7 @@ fn exactly(acl: &Acl) -> AclFilter {
 }
 
 impl Cluster {
+    /// Fails the steps that change ACLs or credentials if the caller lacks Alter on the cluster.
     /// The APIs for ACLs and credentials have no validate_only. Deleting no ACL needs the same permission as they do.
     pub(super) async fn check_may_alter_users(&self, plan: &mut Plan) {
         if !plan.runnable().iter().any(|(_, step)| step.differs() && alters_access(step)) {
@@ -64,6 +68,7 @@ impl Cluster {
         }
         let filter = AclFilter { principal: Some(NO_PRINCIPAL.to_owned()), ..AclFilter::default() };
         let Some(Err(error)) = self.admin.delete_acls(vec![filter]).await.into_values().next() else { return };
+        // Any other error is left for the real requests to report.
         if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
             let problem = self.problem(&error).during("changing it needs Alter on the cluster");
             for step in plan.steps.values_mut().filter(|step| alters_access(step)) {
@@ -100,6 +105,7 @@ impl Cluster {
         self.alter_quotas(plan, Execution::ValidateOnly).await;
     }
 
+    /// Sets and removes the users' quotas, or only validates that. A rejected change fails its user's step.
     pub(super) async fn alter_quotas(&self, plan: &mut Plan, execution: Execution) {
         let mut changes = Vec::new();
         for (id, step) in plan.runnable().into_iter().filter(|(_, step)| !step.change.user.quotas.is_empty()) {
@@ -125,10 +131,12 @@ impl Cluster {
         }
     }
 
+    /// Gives each rotating user its new password, and waits until every broker has it.
     pub(super) async fn rotate_passwords(&self, plan: &mut Plan, observer: &dyn Observer) {
         let rotations = rotations(plan);
         for (index, Rotation { user, password, keep_old }) in rotations.iter().enumerate() {
             observer.progress(index as u64, rotations.len() as u64, "rotating passwords");
+            // The check changes nothing, and returns the stored credentials that the rotation needs.
             let rotated = match passwords::check(&self.admin, user, password).await {
                 Ok(stored) => passwords::rotate(&self.admin, user, password, &stored, *keep_old).await,
                 Err(error) => Err(error),
@@ -149,7 +157,7 @@ impl Cluster {
         }
     }
 
-    /// Sets the new passwords, or else deletes the revoked ones.
+    /// Sets the new passwords if `sets` is true, and otherwise deletes the revoked ones.
     pub(super) async fn alter_passwords(&self, plan: &mut Plan, sets: bool, observer: &dyn Observer) {
         let mut changes = Vec::new();
         for (id, step) in plan.runnable() {
@@ -159,6 +167,8 @@ impl Cluster {
             }
             let Some((password, mechanisms)) = step.change.user.password.as_ref().filter(|_| sets) else { continue };
             let text = password.text.as_deref().expect("only a dry run lacks a password");
+            // An owner uses a special iteration count, by which it tells its own passwords from those that were set by
+            // hand.
             let iterations = plan.owner.is_some().then_some(*OWNER_ITERATIONS.start());
             for &mechanism in mechanisms {
                 changes.push((name.to_owned(), ScramChange::Set { mechanism, password: text.into(), iterations }));
@@ -170,6 +180,7 @@ impl Cluster {
             for (name, outcome) in self.admin.alter_scram_credentials(batch.to_vec()).await {
                 let Err(error) = outcome else { continue };
                 // A killed run's request may have deleted one credential. The user's other one may remain.
+                // So the problem is marked as stale, which means that a new plan may succeed.
                 let mut problem = self.problem(&error);
                 problem.is_stale = error.code() == Some(ErrorCode::ResourceNotFound);
                 if let Some(step) = plan.steps.get_mut(&crate::ObjectId::new(Kind::User, &format!("User:{name}"))) {

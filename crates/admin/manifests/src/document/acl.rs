@@ -33,6 +33,7 @@ const OPERATIONS: [&str; 14] = [
 ];
 
 /// Adds one ACL for each operation of a rule.
+/// `notes` gets remarks on a rule that is valid but probably a mistake.
 pub(super) fn read(
     rule: &Field<'_>,
     principal: &str,
@@ -49,6 +50,7 @@ pub(super) fn read(
     if rule.node.get("host").is_some_and(Node::is_null) {
         notes.push(format!("the rule for {name} has an empty `host`, so it applies to every host"));
     }
+    // Kafka treats only the literal name `*` as a wildcard.
     if name.contains('*') && (name != "*" || pattern == PatternType::Prefixed) {
         let remedy = match name.trim_end_matches('*') {
             "" => "for all names, remove `patternType`".to_owned(),
@@ -63,6 +65,7 @@ pub(super) fn read(
         _ => rule.require("operations")?.items()?,
     };
     for field in operations {
+        // The last name, `All`, has no entry in `Operation::ALL`.
         let operation =
             Operation::ALL.get(field.choice(&OPERATIONS)?).map_or(Granted::All, |operation| Granted::One(*operation));
         let principal = principal.into();
@@ -71,6 +74,7 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Reads a rule's `resource` as its type, its pattern type and its name.
 fn read_resource<'a>(resource: &Field<'a>) -> Result<(ResourceType, PatternType, &'a str), Problem> {
     resource.allow(&["type", "name", "patternType"])?;
     let kind = ResourceType::ALL[resource.require("type")?.choice(&RESOURCE_TYPES)?];
@@ -86,6 +90,7 @@ fn read_resource<'a>(resource: &Field<'a>) -> Result<(ResourceType, PatternType,
     Ok((kind, pattern, resource.require("name")?.name()?))
 }
 
+/// Reads a rule's `host`. Kafka stores a host name too, but compares only IP addresses, so that gets a note.
 fn read_host<'a>(field: &Field<'a>, notes: &mut Vec<String>) -> Result<&'a str, Problem> {
     let host = field.name()?;
     match AclHost::parse(host) {
@@ -100,6 +105,7 @@ fn resource_type(acl: &Acl) -> &'static str {
     RESOURCE_TYPES[ResourceType::ALL.iter().take_while(|kind| **kind != acl.kind).count()]
 }
 
+/// The name of the ACL's operation. `Granted::All` equals none of `Operation::ALL`, and so gets the last name.
 fn operation(acl: &Acl) -> &'static str {
     OPERATIONS[Operation::ALL.iter().take_while(|operation| Granted::One(**operation) != acl.operation).count()]
 }
@@ -123,6 +129,7 @@ pub(crate) fn describe(acl: &Acl) -> String {
 pub(super) fn write(acls: &BTreeSet<Acl>) -> Vec<Value> {
     let mut rules = Vec::new();
     let acls: Vec<&Acl> = acls.iter().collect();
+    // The set is sorted, so the ACLs for one resource and host are adjacent.
     for alike in acls.chunk_by(|a, b| (a.kind, a.pattern, &a.name, &a.host) == (b.kind, b.pattern, &b.name, &b.host)) {
         for permission in [Permission::Allow, Permission::Deny] {
             let selected = alike.iter().filter(|acl| acl.permission == permission);
@@ -135,6 +142,7 @@ pub(super) fn write(acls: &BTreeSet<Acl>) -> Vec<Value> {
     rules
 }
 
+/// One rule for the resource and the host of `acl`. It omits the fields that have their defaults.
 fn write_rule(acl: &Acl, permission: Permission, operations: Vec<&str>) -> Value {
     let mut rule = json!({ "resource": { "type": resource_type(acl) } });
     if acl.kind != ResourceType::Cluster || acl.pattern == PatternType::Prefixed {

@@ -10,6 +10,7 @@ pub(super) const OWN_FIELDS: [(&str, &str); 3] =
 /// The annotations by which Strimzi starts an action.
 const ACTIONS: [&str; 3] = ["strimzi.io/restart", "strimzi.io/restart-task", "strimzi.io/connector-offsets"];
 
+/// Reads a connector's whole configuration and its state. `notes` gets a remark for each part that has no effect.
 pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<String>) -> Result<Connector, Problem> {
     let fields =
         ["class", "tasksMax", "version", "config", "state", "pause", "autoRestart", "listOffsets", "alterOffsets"];
@@ -25,6 +26,7 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     let class = spec.require("class")?.name()?.to_owned();
     let tasks = spec.integer("tasksMax", 1..=i32::MAX as u32)?.map(|count| count.to_string());
     let version = spec.get("version").map(|field| field.name().map(str::to_owned)).transpose()?;
+    // Only Helm's notation, such as `6.048e+08`, is rewritten as digits. Other values may be versions or passwords.
     let mut config = spec.config(Numbers::FromHelm)?;
     for ((key, field), value) in OWN_FIELDS.into_iter().zip([Some(class), tasks, version]) {
         if config.remove(key).is_some_and(|ignored| Some(ignored) != value) {
@@ -45,6 +47,7 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     Ok(Connector { config, state: read_state(spec)?, auto_restart: read_auto_restart(spec)? })
 }
 
+/// Reads the target state. `state` takes precedence over the older field `pause`.
 fn read_state(spec: &Field<'_>) -> Result<ConnectorState, Problem> {
     Ok(match (spec.get("state"), spec.flag("pause")?) {
         (Some(state), _) => ConnectorState::ALL[state.choice(&ConnectorState::NAMES)?],
@@ -53,6 +56,7 @@ fn read_state(spec: &Field<'_>) -> Result<ConnectorState, Problem> {
     })
 }
 
+/// `None` if `autoRestart` is absent or disabled. Without `enabled`, it is on.
 fn read_auto_restart(spec: &Field<'_>) -> Result<Option<AutoRestart>, Problem> {
     let Some(field) = spec.get("autoRestart") else { return Ok(None) };
     field.allow(&["enabled", "maxRestarts"])?;

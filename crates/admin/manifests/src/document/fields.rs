@@ -14,6 +14,7 @@ pub(super) struct Field<'a> {
 }
 
 /// Which scalars of a configuration are rewritten as whole numbers. The others keep their text.
+/// Helm's form is the notation `6.048e+08`, in which it prints large numbers.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Numbers {
     /// Whole numbers without quotes, and Helm's form in quotes.
@@ -38,6 +39,7 @@ impl<'a> Field<'a> {
         Problem::at_line(self.node.line, format!("{subject} {predicate}"))
     }
 
+    /// The problem of a value that is not `what`. A value with a YAML tag gets its own advice.
     fn expected(&self, what: &str) -> Problem {
         match &*self.node.content {
             Content::Tagged => self.problem("starts with `!`, which is a YAML tag; put the value in quotes"),
@@ -111,6 +113,7 @@ impl<'a> Field<'a> {
     pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, Problem> {
         let Some(field) = self.get(key) else { return Ok(None) };
         let position = field.choice(&["true", "yes", "on", "false", "no", "off"]);
+        // The first three names mean true.
         position.map(|index| Some(index < 3)).map_err(|_| field.expected("true or false"))
     }
 
@@ -136,6 +139,7 @@ impl<'a> Field<'a> {
     }
 
     /// The optional field `config`.
+    /// A list becomes its items, joined with commas.
     pub(super) fn config(&self, numbers: Numbers) -> Result<BTreeMap<String, String>, Problem> {
         let mut config = BTreeMap::new();
         let Some(field) = self.get("config") else { return Ok(config) };
@@ -152,6 +156,7 @@ impl<'a> Field<'a> {
         Ok(config)
     }
 
+    /// The text of one scalar in `config`, rewritten as plain digits if `numbers` covers its form.
     fn config_value(&self, numbers: Numbers) -> Result<String, Problem> {
         let (text, may_be_number) = match &*self.node.content {
             Content::Plain(text) => (text, numbers == Numbers::All || number::is_from_helm(text)),
@@ -164,6 +169,7 @@ impl<'a> Field<'a> {
             return Ok(text.clone());
         }
         match number::whole(text) {
+            // `None` is text that is no whole number.
             Ok(digits) => Ok(digits.unwrap_or_else(|| text.clone())),
             Err(Rounded) => Err(self.problem("seems to be rounded; write all its digits, in quotes for Helm")),
         }

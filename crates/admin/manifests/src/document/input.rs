@@ -93,6 +93,8 @@ impl Input {
         }
     }
 
+    /// Sorts one value of a file into the documents, the Secrets or the skipped resources. A list adds each of its
+    /// items.
     fn try_add(&mut self, file: &str, node: &Node) -> Result<(), Problem> {
         match &*node.content {
             // Helm prints an empty document for a template that is turned off.
@@ -149,6 +151,7 @@ impl Input {
         if self.problems.is_empty() { Ok(loaded) } else { Err(self.problems) }
     }
 
+    /// Warns of each Secret from which no user takes its password.
     /// With a misnamed Secret or key, a user would keep its old password.
     fn unused_secrets(&self, loaded: &Loaded) -> Vec<Problem> {
         let selected = loaded.documents.iter().map(|document| (document, document.mode == Mode::Managed));
@@ -157,6 +160,7 @@ impl Input {
             let Spec::User(user) = &document.spec else { continue };
             // Strimzi's Secret for a TLS user has its certificate.
             let is_tls = user.authentication.is_some_and(|authentication| authentication != Authentication::Scram);
+            // The password of a user that is not applied was not looked up, so its Secret counts as used.
             if user.password.is_some() || is_tls || !is_applied {
                 used.insert(user.password_from.as_ref().map_or(&document.name, |secret| &secret.name));
             }
@@ -173,6 +177,7 @@ impl Input {
         warnings
     }
 
+    /// Gives a SCRAM user the password from its Secret. If an optional Secret is absent, the user gets none.
     fn add_password(&self, document: &mut Document, lookup: &Lookup<'_>) -> Result<(), Problem> {
         let Spec::User(user) = &mut document.spec else { return Ok(()) };
         if user.authentication != Some(Authentication::Scram) {
@@ -180,8 +185,9 @@ impl Input {
         }
 
         // Without a reference, Strimzi keeps the password in a Secret with the user's name.
-        let own = SecretKey { name: document.name.clone(), key: "password".to_owned(), is_optional: true };
-        let SecretKey { name, key, is_optional } = user.password_from.as_ref().unwrap_or(&own);
+        let default_key = SecretKey { name: document.name.clone(), key: "password".to_owned(), is_optional: true };
+        let SecretKey { name, key, is_optional } = user.password_from.as_ref().unwrap_or(&default_key);
+        // The namespaces must be equal only if both resources have one.
         let mut candidates = self.secrets.get(name).into_iter().flatten().filter(|(secret, _)| {
             let namespaces = secret.text_at(&["metadata", "namespace"]).zip(document.namespace.as_deref());
             namespaces.is_none_or(|(one, other)| one == other)
@@ -205,6 +211,7 @@ impl Input {
 
         let password = match found {
             Ok(password) => password,
+            // A dry run continues with a password whose text is unknown.
             Err(NoPassword::Unavailable(problem)) if self.is_dry_run => {
                 document.notes.push(format!("a real run needs its password: {problem}"));
                 user.password = Some(Password::UNKNOWN);
@@ -222,6 +229,7 @@ fn in_file(mut problem: Problem, file: &str) -> Problem {
     problem
 }
 
+/// Decodes a file to text with Unix line ends.
 fn decode(bytes: &[u8]) -> Result<String, Problem> {
     let text = text::decode_exactly(bytes).map_err(|error| Problem::new(error.to_string()))?;
     // Files that were concatenated keep their byte order marks, and some editors end a file with NUL or Ctrl-Z.
@@ -235,6 +243,7 @@ fn decode(bytes: &[u8]) -> Result<String, Problem> {
     }
 }
 
+/// Whether an unknown `kind` is a typing error: a supported kind in another case, or none that Strimzi's API group has.
 fn is_misspelt(node: &Node, kind: &str) -> bool {
     let group = node.text_at(&["apiVersion"]).and_then(|version| version.split('/').next());
     let is_ours = Kind::ALL.iter().any(|known| known.resource_kind().eq_ignore_ascii_case(kind));
@@ -242,6 +251,7 @@ fn is_misspelt(node: &Node, kind: &str) -> bool {
 }
 
 /// The value of a Secret's key. No error shows it.
+/// `None` if the Secret lacks the key.
 fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<String>, NoPassword> {
     secret.reject_repeated_keys()?;
     let root = Field::root(secret);
@@ -252,6 +262,7 @@ fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<
     root.allow(&["apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"])?;
 
     let [plain, encoded] = ["stringData", "data"].map(|name| root.get(name).and_then(|section| section.get(key)));
+    // As in Kubernetes, `stringData` takes precedence over `data`.
     let (value, field) = match (plain, encoded) {
         (Some(field), _) => (resolve(&field, lookup)?, field),
         (None, Some(field)) => {
@@ -273,6 +284,7 @@ fn resolve(field: &Field<'_>, lookup: &Lookup<'_>) -> Result<String, NoPassword>
     }
     let unresolved = |reason: &str| field.problem(&format!("cannot be resolved: {reason}"));
     let value = config::resolve_argument(text, lookup).map_err(|error| NoPassword::Unavailable(unresolved(&error)))?;
+    // Text that names no config provider comes back unchanged.
     if value == text {
         return Err(unresolved("write a variable as ${env:NAME}").into());
     }

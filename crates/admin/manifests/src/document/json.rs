@@ -15,12 +15,14 @@ pub(super) fn without_surrogates(text: &str) -> String {
     documents.join("\n---")
 }
 
+/// Whether a document, without its `---` and its comment lines, is valid JSON.
 fn is_json(document: &str) -> bool {
     // No line of JSON starts with `#`, which Helm prints before a document.
     let lines = document.trim_start_matches('-').lines().filter(|line| !line.starts_with('#'));
     serde_json::from_str::<Value>(&lines.collect::<Vec<_>>().join("\n")).is_ok()
 }
 
+/// Replaces each surrogate pair with YAML's escape for the same character, `\U` and eight hexadecimal digits.
 fn replace_pairs(mut rest: &str) -> String {
     let mut replaced = String::new();
     while let Some(start) = rest.find('\\') {
@@ -41,7 +43,9 @@ fn replace_pairs(mut rest: &str) -> String {
 
 /// The character of a pair at the start of the text.
 fn pair(text: &str) -> Option<char> {
+    // One escape, such as `\ud83d`, has six bytes.
     let unit = |start: usize| u16::from_str_radix(text.get(start..start + 6)?.strip_prefix("\\u")?, 16).ok();
     let character = char::decode_utf16([unit(0)?, unit(6)?]).next()?.ok()?;
+    // Two ordinary escapes in a row decode too, but are no pair.
     (character.len_utf16() == 2).then_some(character)
 }

@@ -2,6 +2,7 @@
 
 /// A double keeps every number with this many significant digits.
 const EXACT_DIGITS: usize = 15;
+/// Limits the zeros that an exponent appends. Text with a larger exponent is not taken for a number.
 const MAX_EXPONENT: usize = 40;
 
 /// A number has so many digits that a tool has probably rounded it.
@@ -17,10 +18,13 @@ pub(super) fn whole(text: &str) -> Result<Option<String>, Rounded> {
     let mut digits = integer.replace('_', "") + fraction;
 
     let exponent = exponent.parse::<usize>().ok().filter(|exponent| *exponent <= MAX_EXPONENT);
+    // The exponent first moves the fraction before the point, and the rest of it appends zeros. If it is too small for
+    // that, the number is not whole.
     let zeros = exponent.and_then(|exponent| exponent.checked_sub(fraction.len()));
     let is_number = integer.starts_with(|letter: char| letter.is_ascii_digit())
         && digits.bytes().all(|digit| digit.is_ascii_digit());
     let Some(zeros) = zeros.filter(|_| is_number) else { return Ok(None) };
+    // A mantissa with more digits than a double keeps for certain may have lost its last ones.
     if !fraction.is_empty() && digits.trim_start_matches('0').len() > EXACT_DIGITS {
         return Err(Rounded);
     }

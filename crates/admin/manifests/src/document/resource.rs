@@ -48,6 +48,7 @@ pub(super) fn kind_of(node: &Node) -> Option<Kind> {
     Kind::ALL.into_iter().find(|kind| kind.resource_kind() == name)
 }
 
+/// The object in the cluster that a resource describes. `name` is its `metadata.name`.
 fn object_of(kind: Kind, node: &Node, name: &str) -> ObjectId {
     let name = match kind {
         Kind::Topic => node.text_at(&["spec", "topicName"]).unwrap_or(name).to_owned(),
@@ -56,6 +57,7 @@ fn object_of(kind: Kind, node: &Node, name: &str) -> ObjectId {
             let authentication = node.text_at(&["spec", "authentication", "type"]).unwrap_or_default();
             match node.text_at(&["metadata", "annotations", PRINCIPAL_ANNOTATION]) {
                 Some(principal) => principal.to_owned(),
+                // With `tls` or `tls-external`, the principal is the certificate's subject.
                 None if authentication.to_ascii_lowercase().starts_with("tls") => format!("User:CN={name}"),
                 None => format!("User:{name}"),
             }
@@ -64,6 +66,7 @@ fn object_of(kind: Kind, node: &Node, name: &str) -> ObjectId {
     ObjectId { kind, name }
 }
 
+/// Validates a resource and converts it into a document. `file` is empty for a resource from the Kubernetes API.
 pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Problem> {
     let root = Field::root(node);
     root.allow(&["apiVersion", "kind", "metadata", "spec", "status"])?;
@@ -77,6 +80,7 @@ pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Prob
     let name = metadata.require("name")?.name()?;
     let id = object_of(kind, node, name);
 
+    // Strimzi's `v1` requires `spec`. In the earlier versions, a missing one is read as empty.
     if version == "v1" && node.get("spec").is_none() {
         return Err(root.problem("needs `spec`; write `spec: {}` if it has no fields"));
     }
@@ -89,6 +93,7 @@ pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Prob
         Kind::Connector => Spec::Connector(connector::read(&root.require("spec")?, &metadata, &mut notes)?),
     };
 
+    // The document keeps the line of each field and configuration key, so that a server's error can point to it.
     let config = fields.node.get("config").map_or(&[][..], Node::entries);
     let lines = fields.node.entries().iter().filter(|(key, _)| key != "config").chain(config);
     Ok(Document {
@@ -112,8 +117,10 @@ fn read_version<'a>(root: &Field<'a>) -> Result<&'a str, Problem> {
     }
 }
 
+/// Reads the annotations that exempt an object. A pause takes precedence.
 fn read_mode(metadata: &Field<'_>) -> Result<Mode, Problem> {
     let Some(annotations) = metadata.get("annotations") else { return Ok(Mode::Managed) };
+    // This only checks that the annotations are a mapping.
     annotations.entries()?;
     Ok(match (annotations.flag(PAUSE_ANNOTATION)?, annotations.flag(MANAGED_ANNOTATION)?) {
         (Some(true), _) => Mode::Paused,

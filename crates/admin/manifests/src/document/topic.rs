@@ -4,6 +4,7 @@ use super::Topic;
 use super::fields::{Field, Numbers};
 use crate::{OWNERS_TOPIC, Problem};
 
+/// Validates a topic's name, and reads its counts and overrides.
 pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>) -> Result<Topic, Problem> {
     spec.allow(&["topicName", "partitions", "replicas", "config"])?;
 

@@ -10,6 +10,7 @@ use yaml_rust2::scanner::TScalarStyle;
 
 use crate::Problem;
 
+/// Limit on the nesting of values. The reader is recursive.
 const MAX_DEPTH: usize = 64;
 /// Limit on the bytes that the aliases of one file stand for. A few nested aliases could stand for terabytes.
 const MAX_ALIASED_BYTES: usize = 64 * 1024 * 1024;
@@ -109,6 +110,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
         match reader.next().map_err(|problem| with_advice(problem, text))? {
             (Event::StreamEnd, _) => return Ok(documents),
             (Event::StreamStart | Event::DocumentStart | Event::DocumentEnd | Event::Nothing, _) => {}
+            // A document's root has the depth 0.
             (event, line) => documents.push(reader.node(event, line, 0).map_err(|error| with_advice(error, text))?),
         }
     }
@@ -132,6 +134,7 @@ fn with_advice(mut problem: Problem, text: &str) -> Problem {
     problem
 }
 
+/// Builds nodes from the parser's events, and limits their depth and the size that aliases expand to.
 struct Reader<'a> {
     parser: Parser<Chars<'a>>,
     /// Each anchor's value, its size, and the number of levels below it.
@@ -144,6 +147,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// The next event and its line.
     fn next(&mut self) -> Result<(Event, usize), Problem> {
         match self.parser.next_token() {
             Ok((event, mark)) => Ok((event, mark.line())),
@@ -160,6 +164,7 @@ impl Reader<'_> {
             return self.alias(anchor, line, depth);
         }
 
+        // The depth is measured for this value alone, because its anchor must record how many levels an alias adds.
         let deepest_before = std::mem::replace(&mut self.deepest, depth);
         let (content, anchor, tag) = match event {
             Event::Scalar(text, style, anchor, tag) => {
@@ -176,6 +181,7 @@ impl Reader<'_> {
             Some(tag) if !is_standard(&tag) => Node::new(line, Content::Tagged),
             _ => Node::new(line, content),
         };
+        // The parser numbers anchors from 1, and reports 0 for a value without one.
         if anchor > 0 {
             self.anchors.insert(anchor, (node.clone(), self.bytes - bytes_before, self.deepest - depth));
         }
@@ -183,6 +189,7 @@ impl Reader<'_> {
         Ok(node)
     }
 
+    /// Records that a value has this depth, and fails beyond `MAX_DEPTH`.
     fn descend(&mut self, depth: usize, line: usize) -> Result<(), Problem> {
         if depth > MAX_DEPTH {
             return Err(Problem::at_line(line, format!("values are nested more than {MAX_DEPTH} levels deep")));
@@ -191,7 +198,9 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// The value of an anchor, at the alias's line. It shares the content, but counts towards the limits like a copy.
     fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<Node, Problem> {
+        // An anchor is recorded only at the end of its value. The parser itself rejects an unknown one.
         let Some((node, bytes, levels)) = self.anchors.get(&anchor).cloned() else {
             return Err(Problem::at_line(line, "an alias stands inside its own anchor".to_owned()));
         };
@@ -214,6 +223,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads a mapping up to its end. YAML's merge key `<<` adds the entries of other mappings.
     fn map(&mut self, depth: usize) -> Result<Content, Problem> {
         let mut entries = Vec::new();
         let mut keys = BTreeSet::new();
@@ -249,6 +259,7 @@ impl Reader<'_> {
     }
 }
 
+/// Classifies a scalar. A block scalar and one with the tag `!!str` count as quoted, because they are certainly text.
 fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Content {
     if style != TScalarStyle::Plain || tag.is_some_and(|tag| tag.suffix == "str") {
         return Content::Quoted(text);

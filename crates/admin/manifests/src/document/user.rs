@@ -18,6 +18,7 @@ pub(super) const AUTHENTICATIONS: [&str; 3] = ["scram-sha-512", "tls", "tls-exte
 /// The limit of X.509 on a common name.
 const MAX_COMMON_NAME_CHARS: usize = 64;
 
+/// Reads a user without its password. `notes` gets remarks on ACLs that are valid but probably a mistake.
 pub(super) fn read(
     spec: &Field<'_>,
     metadata: &Field<'_>,
@@ -31,6 +32,7 @@ pub(super) fn read(
     }
     if let Some(field) = spec.get("authorization") {
         field.allow(&["type", "acls"])?;
+        // `simple` is the only type, so the choice only validates it.
         field.require("type")?.choice(&["simple"])?;
         let rules = field.get("acls").ok_or_else(|| field.problem("needs `acls`; write `acls: []` for none"))?;
         for rule in rules.items()? {
@@ -48,6 +50,7 @@ pub(super) fn read(
     Ok(user)
 }
 
+/// Checks that the name fits into a certificate, and that a principal from the annotation is no user and has only ACLs.
 fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Problem> {
     let name = metadata.require("name")?;
     if user.authentication == Some(Authentication::Tls) && name.text()?.chars().count() > MAX_COMMON_NAME_CHARS {
@@ -67,6 +70,7 @@ fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Pr
     Ok(())
 }
 
+/// Reads `spec.authentication`. A password may only be a reference to a Secret, which is resolved later.
 fn read_authentication(field: &Field<'_>, user: &mut User) -> Result<(), Problem> {
     field.allow(&["type", "password", "validityDays", "renewalDays"])?;
     let kinds = [Authentication::Scram, Authentication::Tls, Authentication::TlsExternal];
@@ -107,6 +111,7 @@ fn read_quotas(quotas: &Field<'_>, user: &mut User) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Reads the labels and the annotations for the Secret that the operator writes for the user.
 fn read_template(template: &Field<'_>, user: &mut User) -> Result<(), Problem> {
     template.allow(&["secret"])?;
     let Some(secret) = template.get("secret") else { return Ok(()) };

@@ -21,6 +21,8 @@ impl Document {
             (_, Some(user)) => user.to_owned(),
             _ => resource_name(&id.name),
         };
+        // Strimzi writes the principal `User:CN=a` as the user `a` with the authentication `tls-external`. That needs a
+        // common name that is a valid name in Kubernetes.
         if let Spec::User(user @ User { authentication: None, .. }) = &mut spec
             && let Some(common_name) = name.strip_prefix("CN=").filter(|name| resource_name(name) == *name)
         {
@@ -36,6 +38,7 @@ impl Document {
     /// Names a TLS user's document like its principal, because another user has the shorter name.
     pub(crate) fn name_in_full(&mut self) {
         if let (Spec::User(user), Some(name)) = (&mut self.spec, self.id.user_name()) {
+            // With a TLS authentication, a reader would put `CN=` before the name again.
             user.authentication = None;
             name.clone_into(&mut self.name);
         }
@@ -78,11 +81,12 @@ fn resource_name(name: &str) -> String {
     let lower = name.to_ascii_lowercase();
     let stem: String =
         lower.chars().take(MAX_STEM_CHARS).map(|letter| if is_simple(letter) { letter } else { '-' }).collect();
-    // FNV-1a.
+    // The FNV-1a hash of the original name keeps names with the same stem apart.
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     format!("{}-{hash:08x}", stem.trim_end_matches('-')).trim_start_matches('-').to_owned()
 }
 
+/// `topic_name` is set if the topic's name differs from that of its resource.
 fn write_topic(topic: &Topic, topic_name: Option<&String>, spec: &mut Value) {
     if let Some(name) = topic_name {
         spec["topicName"] = name.as_str().into();
@@ -111,11 +115,13 @@ fn write_user(user: &User, spec: &mut Value) {
     }
     for (field, key) in QUOTAS {
         let Some(&value) = user.quotas.get(key) else { continue };
+        // A whole number is written without a fraction.
         let whole = value as i64;
         spec["quotas"][field] = if whole as f64 == value { whole.into() } else { value.into() };
     }
 }
 
+/// Moves the keys that have a field of their own, such as `tasks.max`, out of `config`. The name is in `metadata`.
 fn write_connector(connector: &Connector, spec: &mut Value) {
     let mut config = connector.config.clone();
     config.remove("name");
@@ -147,6 +153,7 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
                 write_value(value, indent + 2, yaml);
             }
         }
+        // A list of mappings has one `- ` for each item. Any other list stays on one line.
         Value::Array(items) if items.iter().any(Value::is_object) => {
             for item in items {
                 let mut lines = String::new();
@@ -177,6 +184,7 @@ fn scalar(text: &str) -> String {
         match character {
             '"' | '\\' => quoted.extend(['\\', character]),
             '\n' => quoted += "\\n",
+            // YAML 1.1 reads the first two as line breaks, and the others are a byte order mark and noncharacters.
             _ if character.is_control() || "\u{2028}\u{2029}\u{feff}\u{fffe}\u{ffff}".contains(character) => {
                 quoted += &format!("\\u{:04x}", u32::from(character));
             }

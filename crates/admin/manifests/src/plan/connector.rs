@@ -2,6 +2,9 @@
 //!
 //! Vltava's workers mask secrets in their responses, and Apache Kafka's do not. An export masks them for both. So a
 //! mask may stand on either side of a comparison.
+//!
+//! A *claim* is the owner's record for a connector. Its `identity` lists the Connect clusters to which the connector
+//! was applied. An *adoption* is an owner's first run for an existing connector.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,9 @@ pub(crate) struct ConnectorChange {
     pub(crate) scrubber: Scrubber,
 }
 
+/// Fills the step with the differences between a connector and its document.
 /// Returns the Connect clusters for the owner's record.
+/// `None` if no worker is known, which rejects the step.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -59,6 +64,7 @@ pub(super) fn compare(
     snapshot.with_this_cluster(snapshot.claims.get(id))
 }
 
+/// Marks each changed or removed key as a risk, and rejects an adoption that removes a key or changes the class.
 /// Another class, or fewer keys, suggest another team's connector. Its secrets cannot be read back.
 fn guard_adoption(step: &mut Step, id: &ObjectId, request: &Request) {
     for line in step.diff.iter_mut().filter(|line| line.sign != '+') {
@@ -70,6 +76,7 @@ fn guard_adoption(step: &mut Step, id: &ObjectId, request: &Request) {
     guards::reject_losses(step, id, request, "choose another name, or add what `vltava export` shows to the document");
 }
 
+/// Adds a line for each key that differs, with masked secrets, and stores `new` in the step if it must be sent.
 fn compare_config(step: &mut Step, stored: &ConnectorStatus, mut new: BTreeMap<String, String>, masker: &Masker) {
     let old = &stored.config;
     for (key, value) in &mut new {
@@ -78,13 +85,16 @@ fn compare_config(step: &mut Step, stored: &ConnectorStatus, mut new: BTreeMap<S
         let shown_new = masker.mask(key, value);
         match old {
             Some(old) if old == value => {}
+            // The document has the mask from an export, which stands for the stored secret.
             Some(old) if shown_old.as_ref() == Some(value) => value.clone_from(old),
+            // The worker has masked the stored value, so only its own comparison can tell whether that differs.
             Some(old) if *old == shown_new => compare_secret(step, key, stored),
             _ if value.contains(MASK) => step.reject(format!(
                 "{key} has {MASK} from an export; replace it with the secret, or with a config provider's variable"
             )),
             // The worker knows secrets by their keys' types, which this masker may lack.
             Some(old) if old == MASK && !config::has_variable(value) => compare_secret(step, key, stored),
+            // The name is that of the step already, and needs no line.
             _ if key == "name" => {}
             _ => step.add_value(key, shown_old.as_deref(), Some(&shown_new), None),
         }
@@ -93,12 +103,14 @@ fn compare_config(step: &mut Step, stored: &ConnectorStatus, mut new: BTreeMap<S
         step.add_value(key, Some(&masker.mask(key, value)), None, None);
     }
     step.change.connector.differs = step.differs();
+    // A secret that could not be compared is no difference, but is sent in case it has changed.
     if step.differs() || step.change.connector.has_hidden_values {
         step.change.connector.scrubber = Scrubber::with_masker(&new, masker);
         step.change.connector.config = Some(new);
     }
 }
 
+/// Uses the worker's comparison of a masked key. Without a result, the value counts as hidden.
 /// An equal secret is not sent again. The worker would validate it, which fails while the connector's database is down.
 fn compare_secret(step: &mut Step, key: &str, stored: &ConnectorStatus) {
     match stored.is_same.get(key) {
@@ -108,7 +120,9 @@ fn compare_secret(step: &mut Step, key: &str, stored: &ConnectorStatus) {
     }
 }
 
+/// Compares the target state. `status` is `None` for a new connector.
 fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&ConnectorStatus>) {
+    // Connect reports no target state for a connector that is failed, unassigned or restarting.
     let old = status.and_then(|status| status.state);
     let has_failed = status.is_some_and(|status| status.has_failed);
     if has_failed {
@@ -123,17 +137,20 @@ fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&Conne
     if differs {
         step.add_value("state", old.map(ConnectorState::name), Some(desired.name()), None);
     }
+    // If the state of an existing connector is unknown, it is set together with any other change.
     if differs || (old.is_none() && status.is_some() && step.differs()) {
         step.change.connector.state = Some(desired);
     }
 }
 
+/// Plans the removal of a connector whose document is gone, from the worker's cluster only.
 /// Returns whether the owner's record is deleted, or loses the worker's cluster.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
     // A transfer of a connector without an owner records no worker, and the name may be misspelt.
     if claim.identity.is_empty() {
         return true;
     }
+    // A deselected document still exists, but its label names another Connect cluster.
     let presence = if request.deselected.contains_key(id) { Presence::Declared } else { Presence::Orphaned };
     let remaining = Claim { identity: snapshot.without_this_cluster(claim), presence, ..claim.clone() };
     if remaining.is_orphaned() {
@@ -145,13 +162,14 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
         }
     }
 
-    // Another Connect cluster may have a connector of the same name.
+    // The owner has not applied it to this Connect cluster, so a connector of the same name here is another one.
     if !snapshot.is_about(claim, id) {
         if remaining != *claim {
             step.ownership = Ownership::Claim(remaining);
         }
         return false;
     }
+    // The owner has got it by a transfer and has never applied it, so it could not restore its secrets.
     if claim.transfer.is_some() && snapshot.connectors.contains_key(&id.name) {
         keep_unapplied(step, claim);
         return false;

@@ -13,6 +13,7 @@ use crate::{Kind, ObjectId, Snapshot};
 const MAX_LISTED: usize = 5;
 
 /// Rejects an adoption that takes something from its object. `remedy` says how the document can keep it.
+/// The comparison has collected these losses in the step, such as a removed ACL or a lower retention.
 pub(super) fn reject_losses(step: &mut Step, id: &ObjectId, request: &Request, remedy: &str) {
     if step.losses.is_empty() || request.force_adoption {
         return;
@@ -25,22 +26,30 @@ pub(super) fn reject_losses(step: &mut Step, id: &ObjectId, request: &Request, r
 }
 
 /// Rejects a document that gives its author a super user's or a node's permissions, or takes them from the cluster.
-pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request, all: &Snapshot) {
+pub(super) fn reject_takeover(
+    step: &mut Step,
+    id: &ObjectId,
+    state: &UserState,
+    request: &Request,
+    snapshot: &Snapshot,
+) {
     let change = &step.change.user;
     let only_allows = change.password.is_none()
         && change.revoked.is_empty()
         && change.removed.is_empty()
         && change.quotas.is_empty()
         && change.added.iter().all(|acl| acl.permission == Permission::Allow);
-    // An owner could set a password with its next run.
+    // Added allowances take nothing over. But an owner could set a password with its next run, so it is checked.
     if request.force_adoption || (only_allows && request.owner.is_none()) {
         return;
     }
 
-    let mapped = id.without_cn().filter(|_| request.issues_certificates && all.maps_certificates);
-    let is_own = |id: &ObjectId| all.claims.get(id).is_some_and(|claim| Some(&claim.owner) == request.owner.as_ref());
-    let mapped = mapped.filter(|mapped| all.users.contains_key(&mapped.name) && !is_own(mapped));
-    let what = match (privilege(id, state, all), mapped) {
+    // The brokers may map a new certificate `CN=a` to the existing user `a`, unless that is the owner's own user.
+    let mapped = id.without_cn().filter(|_| request.issues_certificates && snapshot.maps_certificates);
+    let is_own =
+        |id: &ObjectId| snapshot.claims.get(id).is_some_and(|claim| Some(&claim.owner) == request.owner.as_ref());
+    let mapped = mapped.filter(|mapped| snapshot.users.contains_key(&mapped.name) && !is_own(mapped));
+    let what = match (privilege(id, state, snapshot), mapped) {
         (Some(privilege), _) => privilege.to_owned(),
         (None, Some(mapped)) => format!("probably the {mapped} by the brokers' ssl.principal.mapping.rules"),
         (None, None) => return,
@@ -52,9 +61,9 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
 }
 
 /// Why the cluster depends on a user, if it does.
-pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Option<&'static str> {
-    let mapped = id.without_cn().filter(|_| all.maps_certificates).map(|id| id.name);
-    if all.super_users.iter().any(|user| *user == id.name || Some(user) == mapped.as_ref()) {
+pub(super) fn privilege(id: &ObjectId, state: &UserState, snapshot: &Snapshot) -> Option<&'static str> {
+    let mapped = id.without_cn().filter(|_| snapshot.maps_certificates).map(|id| id.name);
+    if snapshot.super_users.iter().any(|user| *user == id.name || Some(user) == mapped.as_ref()) {
         return Some("a super user");
     }
     let mut acls =
@@ -63,7 +72,9 @@ pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Opt
     acts_as_node.then_some("a node's or an administrator's user, because it has ClusterAction")
 }
 
+/// The advice on how to allow a rejected adoption.
 /// The operator has no such flag, so the first remedy works for both.
+/// That flag is `--force-adoption`.
 pub(super) fn how_to_force(id: &ObjectId, request: &Request) -> String {
     match request.owner {
         Some(_) => {
@@ -77,6 +88,7 @@ pub(super) fn how_to_force(id: &ObjectId, request: &Request) -> String {
 pub(super) fn transfer_command(id: &ObjectId, owner: &str) -> String {
     let name = id.user_name().unwrap_or(&id.name);
     let quoted = config::shell_word(name);
+    // A principal that is no user, such as a group, has a flag of its own.
     let flag = if id.kind == Kind::User && id.user_name().is_none() { "principal" } else { id.kind.name() };
     format!("vltava owners transfer --{flag}={quoted} --to={owner}")
 }
@@ -86,6 +98,7 @@ pub(super) fn forcing_command(id: &ObjectId, request: &Request) -> String {
     format!("`{} --force-adoption`", transfer_command(id, request.owner.as_deref().unwrap_or("OWNER")))
 }
 
+/// Rejects the document of a user whose name is reserved, because a removed TLS user had it.
 /// Kafka has no revocation list, so a removed user's certificate would get the ACLs of a new user with its name.
 pub(super) fn reject_returning_user(step: &mut Step, id: &ObjectId, request: &Request) {
     let message = format!(
@@ -102,8 +115,10 @@ pub(super) fn is_reserved(id: &ObjectId, request: &Request) -> bool {
     id.user_name().is_some_and(|name| request.reserved_users.iter().any(|user| user == name))
 }
 
+/// Rejects the removal of users if the input has no user at all.
 /// A run for one topic's file, as one would give it to kubectl, must not delete passwords that no file has.
 pub(super) fn reject_removal_of_all_users(plan: &mut Plan, request: &Request) {
+    // With `Unnamed`, the run removes every object of the owner that no document names.
     let is_whole_input = matches!(request.removal, super::Removal::Unnamed);
     if !is_whole_input || request.allow_empty || request.documents.iter().any(|document| document.id.kind == Kind::User)
     {
@@ -121,6 +136,7 @@ pub(super) fn reject_risks(plan: &mut Plan, request: &Request) {
         let risks = step.diff.iter().filter_map(|line| Some(format!("`{} {}` {}", line.sign, line.text, line.risk?)));
         let risks: Vec<String> = risks.collect();
         if !risks.is_empty() {
+            // The flag is set only if the risk is the step's sole problem.
             step.is_rejected_as_risky = step.problem.is_none();
             let mut message = risks.join(", and ");
             // A document that has moved to another team's files looks like a removal.

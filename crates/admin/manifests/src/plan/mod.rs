@@ -1,4 +1,10 @@
 //! Compares documents with a snapshot. It does no I/O, and the same input always gives the same plan.
+//!
+//! An *owner* is the name under which a run applies its documents, and a *claim* is its record for one object in
+//! `_vltava_owners`. A claim's *identity* says which object it is about: a topic's id, the id of a user's cluster, or a
+//! connector's Connect clusters. An *adoption* is an owner's first run for an existing object. A *reservation* is a
+//! claim that only keeps the name of a removed TLS user from being used again. The *switch* of a mirror is the failover
+//! after which it stops copying.
 
 mod connector;
 mod guards;
@@ -228,6 +234,7 @@ impl Step {
         self.left_alone = Some(format!("left alone {reason}"));
     }
 
+    /// Adds a difference, which makes the step a change. A `risk` marks it with `!`.
     fn add_line(&mut self, sign: char, text: String, risk: Option<&'static str>) {
         if self.action == Action::Keep {
             self.action = Action::Change;
@@ -235,6 +242,7 @@ impl Step {
         self.diff.push(Line { sign, text, risk });
     }
 
+    /// Adds the line for a value that is changed, added (no `old`) or removed (no `new`).
     fn add_value(&mut self, key: &str, old: Option<&str>, new: Option<&str>, risk: Option<&'static str>) {
         match (old, new) {
             (Some(old), Some(new)) => self.add_line('~', format!("{key}: {old} -> {new}"), risk),
@@ -246,6 +254,7 @@ impl Step {
 
     /// Records the first problem, at the line of the field that its message names.
     pub(crate) fn fail(&mut self, mut problem: Problem) {
+        // The messages of these two errors do not have the field's name.
         let subject = match problem.code {
             Some(ErrorCode::InvalidReplicationFactor) => "replicas",
             Some(ErrorCode::InvalidPartitions) => "partitions",
@@ -255,6 +264,7 @@ impl Step {
         let mut words = words.map(|word| word.trim_end_matches('.'));
         let field = words.find_map(|word| self.field_lines.iter().find(|(key, _)| key == word));
 
+        // A worker's message can quote the connector's secrets.
         if self.change.connector.config.is_some() {
             problem.message = self.change.connector.scrubber.scrub(&problem.message);
         }
@@ -267,6 +277,7 @@ impl Step {
         self.fail(Problem::new(message));
     }
 
+    /// Like `reject`, with the `reason` for the status of a Kubernetes resource.
     fn reject_as(&mut self, reason: &'static str, message: String) {
         self.fail(Problem { reason: Some(reason), ..Problem::new(message) });
     }
@@ -288,10 +299,12 @@ pub fn plan(request: &Request, snapshot: &Snapshot) -> Plan {
         plan.steps.insert(id, step);
     }
 
+    // The run checks before it changes an object that its owner is still this one.
     for (id, step) in &mut plan.steps {
         step.planned_owner = snapshot.claims.get(id).map(|claim| claim.owner.clone());
     }
 
+    // These checks need all steps together.
     topic::reject_collisions(&mut plan);
     own_access::protect(&mut plan, snapshot);
     guards::reject_removal_of_all_users(&mut plan, request);
@@ -311,7 +324,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         ..Step::default()
     };
 
-    // What only adds cannot contradict itself, so the chart may write one document for each ACL.
+    // What only adds cannot contradict itself, so the Helm chart may write one document for each ACL.
     if documents.len() > 1 && !(request.add_only && id.kind == Kind::User) {
         step.reject(format!("it is also defined at {}; remove one document", documents[0].origin));
         return step;
@@ -343,6 +356,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         return step;
     }
 
+    // The comparison fills the step. It returns no identity for an object that must not be claimed.
     let identity = match &document.spec {
         Spec::Topic(desired) => topic::compare(&mut step, id, desired, request, snapshot),
         Spec::User(_) => user::compare(&mut step, id, documents, request, snapshot),
@@ -352,6 +366,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     match claim {
         // A run without an owner may name any object that it does not change, so that an export applies.
         Some(claim) if own_claim.is_none() && (request.owner.is_some() || step.differs() || step.sets_secrets()) => {
+            // The conflict replaces any problem that the comparison has found.
             let problem = owned_by(id, &claim.owner, request.owner.as_deref());
             step.problem = Some(Problem { origin: step.origin.clone(), ..problem });
         }
@@ -363,6 +378,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
 /// The note on a value that is probably not meant. Unlike on the command line, a value in a document has no unit.
 fn doubt(key: &str, value: &str) -> Option<String> {
     let doubt = health::doubts::setting(key, value)?;
+    // The check's advice to add a unit is replaced.
     let Some((finding, _)) = doubt.split_once("; add a unit") else { return Some(doubt) };
     let example = if key.ends_with(".ms") { "604800000 for 7 days" } else { "10485760 for 10 MiB" };
     Some(format!("{finding}; write a plain number, such as {example}"))
@@ -380,6 +396,7 @@ pub(crate) fn owned_by(id: &ObjectId, owner: &str, wanted_by: Option<&str>) -> P
     Problem { reason: Some("ResourceConflict"), ..Problem::new(message) }
 }
 
+/// Leaves alone an object whose document is paused or unmanaged. Only the owner's claim may change.
 fn exempt(step: &mut Step, kind: Kind, mode: Mode, own_claim: Option<&Claim>) {
     let annotation = if mode == Mode::Paused { "pause-reconciliation" } else { "managed" };
     step.leave_alone(&format!("because of the annotation strimzi.io/{annotation}"));
@@ -388,6 +405,7 @@ fn exempt(step: &mut Step, kind: Kind, mode: Mode, own_claim: Option<&Claim>) {
             step.ownership = Ownership::Release;
             step.add_value("owner", Some(&claim.owner), None, None);
         }
+        // The document of a paused object has returned, so the claim is no longer an orphan's.
         Some(claim) if claim.is_orphaned() => {
             step.ownership = Ownership::Claim(claim.with_presence(kind.name(), Presence::Declared));
         }
@@ -395,6 +413,7 @@ fn exempt(step: &mut Step, kind: Kind, mode: Mode, own_claim: Option<&Claim>) {
     }
 }
 
+/// Plans the owner's claim on the object, unless the stored one is the same. A request that only adds claims nothing.
 /// `identity` is `None` for an object that is left alone.
 fn take_ownership(
     step: &mut Step,
@@ -404,11 +423,13 @@ fn take_ownership(
     identity: Option<String>,
 ) {
     let (Some(owner), Some(identity), false) = (&request.owner, identity, request.add_only) else { return };
+    // The adoption of an existing object is a difference of its own.
     if own_claim.is_none() && step.action != Action::Create {
         step.add_value("owner", None, Some(owner), None);
     }
 
     let object = document.id.user_name().unwrap_or(&document.id.name);
+    // `since` is the offset of the owner's first record. A first claim gets it only when it is written.
     let claim = Claim {
         owner: owner.clone(),
         identity,
@@ -417,6 +438,7 @@ fn take_ownership(
         credential: step.change.user.initial_credential,
         ..Claim::default()
     };
+    // A credential that the run is about to set is added to this claim later, so the step needs the claim then too.
     if own_claim != Some(&claim) || step.change.user.credential.is_some() {
         step.former_claim = own_claim.cloned();
         step.ownership = Ownership::Claim(claim);
@@ -442,6 +464,8 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
     }
 
     let claim = &snapshot.claims[id];
+    // Each `remove` plans the object's removal, and returns whether the owner's claim is released. A reservation stays,
+    // and a user of the cluster's own services is released without a change.
     let is_released = match id.kind {
         Kind::Topic => topic::remove(&mut step, id, claim, request, snapshot),
         Kind::User if claim.is_reservation() => false,
@@ -449,7 +473,7 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
         Kind::User => user::remove(&mut step, id, claim, snapshot),
         Kind::Connector => connector::remove(&mut step, id, claim, request, snapshot),
     };
-    // The label of a connector that has been applied to another cluster is not misspelt.
+    // A deselected document may have a misspelt label, unless its connector has been applied to another cluster.
     let is_last_copy = step.action == Action::Remove && step.remaining_claim.is_none();
     if let Some(origin) = request.deselected.get(id).filter(|_| is_last_copy) {
         step.origin = origin.clone();

@@ -13,27 +13,33 @@ use crate::snapshot::Caller;
 use crate::{Kind, OWNERS_TOPIC, ObjectId, Snapshot};
 
 const REMEDY: &str = "apply this change as another principal";
+/// The operations that a run needs on the cluster, on `_vltava_owners`, and on the topics of its plan.
 const ON_CLUSTER: &[Operation] =
     &[Operation::Alter, Operation::Describe, Operation::AlterConfigs, Operation::DescribeConfigs];
 const ON_OWNERS: &[Operation] = &[Operation::Read, Operation::Write, Operation::Describe];
 const ON_TOPICS: &[Operation] =
     &[Operation::Alter, Operation::Describe, Operation::AlterConfigs, Operation::DescribeConfigs];
 
+/// Rejects the steps that end the caller's password or take a needed permission from it. An unknown caller is not
+/// protected.
 pub(super) fn protect(plan: &mut Plan, snapshot: &Snapshot) {
     let Some(caller) = &snapshot.caller else { return };
     protect_credential(plan, caller);
 
+    // These are the caller's own principal, its groups, and the wildcards.
     let ids: Vec<ObjectId> = caller.principals().iter().map(|name| ObjectId::new(Kind::User, name)).collect();
     let Some(lost) = lost_permission(plan, snapshot, caller, &ids) else { return };
     for id in &ids {
         let Some(step) = plan.steps.get_mut(id) else { continue };
         let change = &step.change.user;
+        // The loss is not traced to one ACL, so each step that could cause it is rejected.
         if !change.removed.is_empty() || change.added.iter().any(|acl| acl.permission == Permission::Deny) {
             step.reject(format!("the caller {} would lose {lost}; {REMEDY}", caller.principal));
         }
     }
 }
 
+/// Rejects a step that revokes the caller's SCRAM password, or replaces it without keeping the old one valid.
 fn protect_credential(plan: &mut Plan, caller: &Caller) {
     let Some((mechanism, own_password)) = &caller.scram else { return };
     let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::User, &caller.principal.to_string())) else { return };
@@ -65,6 +71,7 @@ fn lost_permission(plan: &Plan, snapshot: &Snapshot, caller: &Caller, ids: &[Obj
     }
 
     let [before, after] = [before, after].map(authorizer);
+    // `authorizer` makes each ACL apply to all hosts, so any address does.
     let host = IpAddr::from(Ipv4Addr::UNSPECIFIED);
     for (kind, name, operations) in needed {
         for operation in operations {

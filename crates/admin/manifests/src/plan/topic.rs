@@ -1,4 +1,8 @@
 //! The step for a topic, and which of its changes move keys, delete records or lower a limit.
+//!
+//! An *override* is a value that is set on the topic itself. An *adoption* is an owner's first run for an existing
+//! topic, and is rejected if the step has *losses*: changes that take something from the topic. A *claim* is the
+//! owner's record for a topic. The *switch* of a mirror is the failover after which it stops copying.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +45,9 @@ pub(crate) struct TopicChange {
     pub(crate) delete: Option<Uuid>,
 }
 
+/// Fills the step with the differences between a topic and its document.
 /// Returns the topic's id for the owner's record, or `None` if the topic is left alone.
+/// The id is empty for a topic that is yet to be created.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -58,6 +64,7 @@ pub(super) fn compare(
         return Some(String::new());
     };
     if is_mirrored(step, state) {
+        // A mirrored topic is not changed. The comparison only serves to note what will happen after the switch.
         let mut later = Step::default();
         compare_existing(&mut later, id, desired, request, snapshot);
         note_later(step, &later);
@@ -67,6 +74,7 @@ pub(super) fn compare(
     Some(state.id.to_string())
 }
 
+/// Compares an existing topic. A request that only adds sets keys and nothing else.
 fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &Request, snapshot: &Snapshot) {
     let state = &snapshot.topics[&id.name];
     if !request.add_only {
@@ -78,10 +86,12 @@ fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &R
         remove_keys(step, desired, state, request.owner.is_some() && snapshot.is_adoption(id), snapshot);
     }
     if step.differs() {
+        // The factor is the one after the run: the document's, or else the lowest among the partitions.
         doubt_min_isr(step, desired, desired.replicas.filter(|_| !request.add_only).or(Some(state.replicas.0)));
     }
 
     // A mirror's copy has overrides that no document has had, so it is checked even without an owner.
+    // Only such a copy has the entry `FORMER_IDS`.
     let is_checked = request.owner.is_some() || state.setting(FORMER_IDS).is_some();
     if is_checked && snapshot.is_adoption(id) && !request.add_only {
         guards::reject_losses(step, id, request, "put the present value into the document");
@@ -94,18 +104,21 @@ fn note_later(step: &mut Step, later: &Step) {
         step.is_rejected_later = true;
         return step.notes.push(format!("after the switch it is rejected: {}", problem.message));
     }
-    // Each copy has overrides that repeat the defaults.
+    // Each copy has overrides that repeat the defaults, so a removal is noted only if it is risky.
     for line in later.lines().iter().filter(|line| line.sign != '-' || line.risk.is_some()) {
         step.notes.push(format!("after the switch: {line}"));
     }
 }
 
+/// Adds a note if the document's `min.insync.replicas` exceeds the replication factor.
 fn doubt_min_isr(step: &mut Step, desired: &Topic, replication_factor: Option<i16>) {
     let Some(value) = desired.config.get(MIN_ISR) else { return };
+    // The check takes a created topic, of which it needs only the factor here.
     let topic = CreatedTopic { id: Uuid::default(), partitions: None, replication_factor, configs: None };
     step.notes.extend(health::doubts::new_topic(&topic, &[(MIN_ISR.to_owned(), value.clone())]));
 }
 
+/// Whether a mirror still copies the topic. If so, this also marks the step as left alone.
 fn is_mirrored(step: &mut Step, state: &TopicState) -> bool {
     if let Some(mirror) = &state.mirror {
         step.leave_alone(&format!("until the switch of the mirror {mirror}"));
@@ -113,6 +126,7 @@ fn is_mirrored(step: &mut Step, state: &TopicState) -> bool {
     state.mirror.is_some()
 }
 
+/// Plans a new topic, with a note for each value that is probably not meant.
 fn create(step: &mut Step, id: &ObjectId, desired: &Topic) {
     step.action = Action::Create;
     step.add_value("partitions", None, desired.partitions.map(|partition| partition.to_string()).as_deref(), None);
@@ -145,7 +159,9 @@ fn compare_partitions(step: &mut Step, desired: &Topic, state: &TopicState) {
     step.change.topic.partitions = Some(new);
 }
 
+/// Plans a change of the replication factor, and rejects a decrease below `min.insync.replicas`.
 fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, request: &Request, snapshot: &Snapshot) {
+    // The partitions may have different factors. `is_moving` marks a change that an earlier run has not finished.
     let (lowest, highest) = state.replicas;
     let Some(new) = desired.replicas.filter(|new| (*new, *new) != state.replicas || state.is_moving) else { return };
     let old = if lowest == highest { lowest.to_string() } else { format!("{lowest} to {highest}") };
@@ -159,6 +175,7 @@ fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, reques
     }
     step.change.topic.replicas = Some((new, new < highest));
 
+    // An override that the document lacks is removed, so the brokers' default applies then.
     let inherited = match state.setting(MIN_ISR) {
         Some(setting) if !setting.is_override => Some(&setting.value),
         _ => snapshot.topic_defaults.get(MIN_ISR),
@@ -169,6 +186,7 @@ fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, reques
     }
 }
 
+/// Plans to set each key of the document that the topic does not have as an equal override.
 fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Request) {
     for (key, value) in &desired.config {
         let old = state.setting(key);
@@ -180,8 +198,8 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Requ
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
-        // A topic that a client has only just created with the defaults loses nothing. Without an owner, no run is the
-        // last adoption, so a value that the document names must pass.
+        // An unused topic, which a client has only just created with the defaults, loses nothing. Without an owner,
+        // every run counts as an adoption, so a value that the document names must pass.
         let is_loss = |old: &&Setting| request.owner.is_some() && (old.is_override || !state.is_unused);
         if let Some((old, risk)) = old.filter(is_loss).zip(risk) {
             step.losses.push(format!("change `{key}: {}` to {value}, which {risk}", old.value));
@@ -198,11 +216,13 @@ fn unlisted_default(key: &str) -> Option<&'static str> {
 }
 
 /// Whether this is the strategy of a schema validation that the document leaves to others.
+/// It does so if it lacks the switch, the key that turns that validation on or off.
 fn is_unmanaged_strategy(key: &str, desired: &Topic) -> bool {
     let mut pairs = SchemaOptions::STRATEGY_KEYS.into_iter().zip(SchemaOptions::SWITCHES);
     pairs.any(|(strategy, switch)| key == strategy && !desired.config.contains_key(switch))
 }
 
+/// Plans to remove each override that the document lacks, except those that the cluster or an administrator maintains.
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|setting| setting.is_override && !desired.config.contains_key(&setting.key))
     {
@@ -222,10 +242,12 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption
             Some(default) => format!("{}: {} (the brokers' default is {default})", old.key, old.value),
             None => format!("{}: {}", old.key, old.value),
         };
+        // The effect of a key is known if it is watched, so that `risk` rates it, or if it only tunes storage. An
+        // adoption treats the removal of any other key as a risk.
         let is_understood =
             WATCHED_KEYS.contains(&old.key.as_str()) || TUNING.iter().any(|prefix| old.key.starts_with(prefix));
-        let unknown = (is_adoption && !is_understood).then_some("may change what the topic's clients rely on");
-        let risk = risk(&old.key, &old.value, default).or(unknown);
+        let unknown_risk = (is_adoption && !is_understood).then_some("may change what the topic's clients rely on");
+        let risk = risk(&old.key, &old.value, default).or(unknown_risk);
         step.losses.extend(risk.map(|risk| format!("remove `{text}`, which {risk}")));
         step.add_line('-', text, risk);
         step.change.topic.config.push(ConfigChange::delete(old.key.as_str()));
@@ -269,6 +291,7 @@ fn is_set_by_cluster(setting: &Setting, state: &TopicState) -> bool {
 pub(crate) fn is_set_by_backup(setting: &Setting, state: &TopicState) -> bool {
     let is_added = matches!(
         (setting.key.as_str(), setting.value.as_str()),
+        // -2 makes the local retention equal to the topic's whole retention.
         (DISKLESS, "true") | (DIRECT, "always") | ("local.retention.ms" | "local.retention.bytes", "-2")
     );
     is_added && state.value(DISKLESS) == Some("true")
@@ -299,6 +322,7 @@ fn items(list: &str) -> Vec<&str> {
 }
 
 /// What a new value does to records. `None` is a default that is unknown.
+/// The result is `None` for a harmless change, and otherwise the text of the plan's `!` mark.
 fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
     // A negative limit is no limit.
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
@@ -313,6 +337,7 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (TOMBSTONE_RETENTION_MS, None) => Some("deletes tombstones earlier if the brokers' default is lower"),
         (COMPACTION_LAG_MS, Some(new)) => (limit(new) < limit(old)).then_some("compacts records earlier"),
         (COMPACTION_LAG_MS, None) => {
+            // No default can be below a lag of 0.
             (limit(old) > 0).then_some("compacts records earlier if the brokers' default is lower")
         }
         (CLEANUP_POLICY, Some(new)) => {
@@ -328,6 +353,7 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (MAX_MESSAGE_BYTES, None) => Some("rejects larger batches if the brokers' default is lower"),
         (MIN_ISR, Some(new)) => (limit(new) < limit(old)).then_some("acknowledges records with fewer replicas"),
         (MIN_ISR, None) => {
+            // No default can be below 1.
             (limit(old) > 1).then_some("acknowledges records with fewer replicas if the brokers' default is lower")
         }
         (TIMESTAMP_TYPE, new) if old == "LogAppendTime" && new.map(str::trim) != Some(old) => {
@@ -351,10 +377,12 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
     }
 }
 
+/// Plans the removal of a topic whose document is gone. The topic is deleted only if the request asks for that.
 /// Returns whether the owner's record is deleted.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
     let Some(state) = snapshot.topics.get(&id.name) else { return true };
     step.topic_id = Some(state.id);
+    // A topic with another id was created again by someone else, unless a mirror has copied it from the claimed one.
     if state.id.is_zero() || !(state.is_copy_of(claim) || snapshot.is_about(claim, id)) {
         step.notes.push("the topic stays, because its id is not the one that was recorded".to_owned());
         return true;
@@ -364,6 +392,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     }
 
     // A mirror's copy keeps its owner, like a transferred topic.
+    // `transfer` is set if this owner has never applied a document to this very topic, and so must not delete it.
     let transfer = if snapshot.is_about(claim, id) { claim.transfer } else { Some(Transfer::Checked) };
     if !request.delete_topics || transfer.is_some() {
         let note = match transfer {
@@ -381,7 +410,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     step.action = Action::Remove;
     step.add_line('-', format!("partitions: {}", state.partitions), Some("deletes all records"));
     step.change.topic.delete = Some(state.id);
-    // DeleteTopics has no validate_only.
+    // DeleteTopics has no validate_only, so the plan checks the protection itself.
     if state.value(PROTECTION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         step.reject(format!("{PROTECTION} forbids its deletion; first set that key to false"));
     }

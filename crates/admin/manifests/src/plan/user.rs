@@ -1,4 +1,9 @@
 //! The step for a user: its SCRAM credentials, its ACLs and its quotas.
+//!
+//! A *claim* is an owner's record for a user. It notes the credential that the owner has given, so that a password that
+//! was deleted or replaced by hand is noticed. An *adoption* is an owner's first run for an existing user, and is
+//! rejected if the step has *losses*: changes that take something from the user. A *transfer* gives a user to another
+//! owner.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -36,7 +41,9 @@ pub(crate) struct UserChange {
     pub(crate) credential: Option<Credential>,
 }
 
+/// Fills the step with the differences between a user and its documents.
 /// Returns the identity for the owner's record, which starts with the cluster's id.
+/// It ends with `PROVIDED` if the password is from a Secret that the operator does not write. It is never `None`.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -80,6 +87,7 @@ pub(super) fn compare(
         step.losses.extend(denials.map(|denial| format!("add `{}`", acl::describe(denial))));
     }
     compare_quotas(step, &desired, state, request.add_only, is_restored || *state == absent);
+    // Kafka has no users as such, so one without a credential, an ACL or a quota is new.
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
@@ -92,7 +100,7 @@ pub(super) fn compare(
         guard_adoption(step, id, state, request);
     }
 
-    // Not even a forced transfer allows this, because its message has not named the password.
+    // Not even a forced transfer allows a generated password here, because its message has not named the password.
     let is_set_by_others = |claim: &Claim| claim.transfer.is_some() || claim.identity.ends_with(PROVIDED);
     if is_adoption || snapshot.claims.get(id).is_some_and(is_set_by_others) {
         reject_generated_password(step, id, state);
@@ -108,6 +116,7 @@ fn is_own_copy(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> bool {
     claim.is_some_and(|claim| claim.transfer.is_none() && !snapshot.is_about(claim, id))
 }
 
+/// Rejects an adoption that takes something from an existing user. A replaced password is only marked as a risk.
 fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request) {
     for line in step.diff.iter_mut().filter(|line| line.sign == '-') {
         line.risk = Some("takes it from a user that this owner adopts");
@@ -126,11 +135,13 @@ fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &R
     mark_password(step, risk);
 }
 
+/// Replaces the line for a changed password with one that is marked with this risk.
 fn mark_password(step: &mut Step, risk: &'static str) {
     step.diff.retain(|line| line.text != PASSWORD);
     step.add_line('~', PASSWORD.to_owned(), Some(risk));
 }
 
+/// Rejects a password that the operator has generated if the user has a credential already.
 /// A generated password would certainly lock out the applications of a user that has one.
 fn reject_generated_password(step: &mut Step, id: &ObjectId, state: &UserState) {
     let password = step.change.user.password.as_ref().filter(|_| !state.mechanisms.is_empty());
@@ -145,6 +156,7 @@ fn reject_generated_password(step: &mut Step, id: &ObjectId, state: &UserState) 
     );
 }
 
+/// Combines the documents of one user. The first authentication and the first password count.
 fn merged(documents: &[&Document]) -> User {
     let mut all = User::default();
     for document in documents {
@@ -157,8 +169,11 @@ fn merged(documents: &[&Document]) -> User {
     all
 }
 
+/// Plans to set, rotate or revoke the user's SCRAM credentials. In a rotation, the old password stays valid for a
+/// while.
 fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, request: &Request) {
     let has_credential = state.mechanisms.contains(&ScramMechanism::Sha512);
+    // `has_same_password` is `None` if no broker has compared the passwords. The password is then set again.
     let is_same = state.has_same_password == Some(true);
     let is_rotating = is_same && state.has_old_password;
     // An owner sets even the same password once, so that it notices the next change by hand. That would end an old
@@ -170,6 +185,8 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
         (Some(Authentication::Scram), Some(password)) => {
             let keep_old = request.keep_old.filter(|_| !is_same && !state.mechanisms.is_empty());
             // All credentials change. Otherwise the old password would stay valid with SCRAM-SHA-256.
+            // These are the mechanisms that are set directly. A rotation changes the existing ones by itself, and
+            // setting them would end the old password.
             let mut mechanisms = if keep_old.is_some() || is_rotating { Vec::new() } else { state.mechanisms.clone() };
             if !has_credential {
                 mechanisms.push(ScramMechanism::Sha512);
@@ -178,6 +195,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
                 let risk = password.generated_for.is_some().then_some("locks out the clients with the old one");
                 step.add_line('~', PASSWORD.to_owned(), risk);
             }
+            // Without a comparison it is unknown whether there is an old password.
             if let Some(time) = keep_old.filter(|_| state.has_same_password.is_some()) {
                 let time = config::units::format_duration(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
                 step.notes.push(format!("its old password stays valid for {time}"));
@@ -190,6 +208,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
             step.notes.push(format!("it has no password and cannot authenticate; {remedy}"));
         }
         (Some(Authentication::Scram), None) => {}
+        // The document has another authentication, or none.
         _ if has_credential && !request.add_only => {
             revoke(step, ScramMechanism::Sha512);
             // As in Strimzi, a document says nothing about SCRAM-SHA-256. But an owner has set the same password there.
@@ -207,6 +226,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
     }
 }
 
+/// Whether a credential has an iteration count that no owner uses.
 fn is_set_by_hand(state: &UserState) -> bool {
     state.iterations.iter().any(|iteration| !OWNER_ITERATIONS.contains(iteration))
 }
@@ -225,15 +245,18 @@ fn track_credential(
     let has_password = state.mechanisms.contains(&ScramMechanism::Sha512);
     let password = desired.password.as_ref().filter(|_| desired.authentication == Some(Authentication::Scram));
 
-    // A claim from another cluster counts like any other, unless a mirror vouches for its password.
+    // A claim from another cluster counts like any other, unless a mirror has seen its password intact at the source.
     let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
     let at_source = snapshot.at_source.get(id).copied();
+    // The recorded password is forgotten if it is safe to set (intact at the source), if the document has one that is
+    // known to be new, or if this step revokes it.
     let is_changed = !has_password || is_set_by_hand(state) || at_source.is_some();
     let is_renewed = is_changed && password.is_some_and(|password| password.is_new);
     if at_source == Some(AtSource::Intact) || is_renewed || !step.change.user.revoked.is_empty() {
         recorded.take_if(|credential| *credential == Credential::Password);
     }
 
+    // The owner has set a password before. If that has changed since, the document's password may be the leaked one.
     if password.is_some() && recorded == Some(Credential::Password) {
         let is_replaced = is_set_by_hand(state) && state.has_same_password != Some(true);
         if is_replaced {
@@ -258,6 +281,7 @@ fn track_credential(
     // behind, and an owner's first users after the loss are probably its old ones.
     let was_applied = password.is_some_and(|password| password.is_of_applied_user);
     let may_be_former = was_applied || *state != UserState::default() || !snapshot.owner_has_users;
+    // `may_lack_claims` is set if a restore or a mirror has left out the claims of the former cluster.
     let is_unrecorded = snapshot.may_lack_claims && request.owner.is_some() && claim.is_none() && may_be_former;
     if is_unrecorded && !has_password && password.is_some_and(|password| !password.is_new) && !request.force_adoption {
         let cause = format!("a restore or a mirror has left out the records of {OWNERS_TOPIC}");
@@ -267,6 +291,8 @@ fn track_credential(
         ));
     }
 
+    // A certificate is recorded before the change. A password is recorded only once it is set, because a recorded
+    // password that is missing looks like one that was deleted by hand.
     let change = &mut step.change.user;
     change.initial_credential = recorded;
     if request.issues_certificates && desired.authentication == Some(Authentication::Tls) {
@@ -281,6 +307,7 @@ fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: 
     let is_provided = desired.password.as_ref().is_some_and(|password| password.is_provided);
     let remedy = match &desired.password_from {
         Some(source) => format!("make sure that the Secret {} has a new one; if this stays, run", source.name),
+        // Only the operator issues certificates. It generates a new password if the Secret that it writes is deleted.
         None if request.issues_certificates && !is_provided => {
             "put a new one into its Secret's key `password`, or delete the Secret; to set the one that it has now, run"
                 .into()
@@ -289,7 +316,7 @@ fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: 
     };
     let command = guards::forcing_command(id, request);
     let message = format!("its password {event}, and may have leaked; {remedy} {command}");
-    // A broker may not have the credential yet.
+    // A broker may not have the credential yet, so the problem is marked as stale: a new plan may succeed.
     step.fail(Problem { is_stale: true, ..Problem::new(message) });
 }
 
@@ -298,6 +325,7 @@ fn revoke(step: &mut Step, mechanism: ScramMechanism) {
     step.change.user.revoked.push(mechanism);
 }
 
+/// Plans to add the missing ACLs and, unless `add_only`, to remove those that the document lacks.
 fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
     for added in desired.acls.iter().filter(|acl| !state.acls.contains(acl)) {
         step.add_line('+', acl::describe(added), None);
@@ -306,6 +334,7 @@ fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bo
     let mut keeps_access = desired.acls.iter().any(|acl| acl.permission == Permission::Allow);
     for removed in state.acls.iter().filter(|acl| !add_only && !desired.acls.contains(acl)) {
         // One mark is enough for all allowances.
+        // If the document has no allowance, the first removed one gets that mark.
         let is_marked = removed.permission == Permission::Allow && !std::mem::replace(&mut keeps_access, true);
         let risk = match removed.permission {
             Permission::Allow => is_marked.then_some("leaves the user without an allowance"),
@@ -316,6 +345,7 @@ fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bo
     }
 }
 
+/// Plans to set and to remove quotas. A lower limit, or a first one, is a risk and a loss.
 /// With `is_new`, no client has worked without the document's quotas.
 fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: bool, is_new: bool) {
     for (field, key) in QUOTAS {
@@ -338,6 +368,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
     }
 }
 
+/// Plans the removal of a user whose document is gone: its credentials, its ACLs and its quotas.
 /// Returns whether the owner's record is deleted.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
     let state = snapshot.users.get(&id.name);
@@ -346,11 +377,13 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
         step.notes.push(format!("it stays, because it is {privilege}, and this owner has never applied it here"));
         return true;
     }
+    // The owner has got the user by a transfer and has never applied it, so it could not restore its password.
     if state.is_some() && claim.transfer.is_some() {
         keep_unapplied(step, claim);
         return false;
     }
 
+    // A certificate cannot be revoked. So the claim stays, and reserves the name against a new user.
     let has_certificate = claim.credential == Some(Credential::Certificate);
     if has_certificate {
         step.ownership = Ownership::Claim(claim.clone());
@@ -361,8 +394,12 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
     for mechanism in &state.mechanisms {
         revoke(step, *mechanism);
     }
-    compare_acls(step, &User::default(), state, false);
-    compare_quotas(step, &User::default(), state, false, false);
+    // Compared with an empty document, all ACLs and quotas are removed.
+    let add_only = false;
+    let is_new = false;
+    compare_acls(step, &User::default(), state, add_only);
+    compare_quotas(step, &User::default(), state, add_only, is_new);
+    // One mark on the first line stands for the whole removal.
     for (index, line) in step.diff.iter_mut().enumerate() {
         line.risk = (index == 0).then_some("removes the user");
     }

@@ -20,6 +20,7 @@ pub use self::throttle::Throttle;
 use crate::placement::traffic_of;
 use crate::plan::{Move, Reason};
 
+/// How often, and at which interval, a cancellation reads the metadata again while that is stale.
 const METADATA_RETRIES: u32 = 20;
 const METADATA_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -78,6 +79,7 @@ pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
 }
 
 /// The final replicas of every partition that moves.
+/// `resumed` are the reassignments in progress. A new move of the same partition takes precedence.
 pub fn targets(resumed: &[Move], moves: &[Move]) -> BTreeMap<TopicPartition, Vec<NodeId>> {
     resumed.iter().chain(moves).map(|planned| (planned.key.clone(), planned.to.clone())).collect()
 }
@@ -89,6 +91,7 @@ pub fn loads(snapshot: &Snapshot, targets: &BTreeMap<TopicPartition, Vec<NodeId>
         let before = partition.origin();
         let bytes = snapshot.size_of(partition);
         let traffic = traffic_of(snapshot, &partition.key);
+        // `time` is 0 before the run, and 1 after it. The first replica is the preferred leader.
         for (time, replicas) in [&before, targets.get(&partition.key).unwrap_or(&before)].into_iter().enumerate() {
             for (position, id) in replicas.iter().enumerate() {
                 let load = &mut loads.entry(*id).or_default()[time];
@@ -116,9 +119,11 @@ pub async fn execute(
     Mover::new(admin, observer, &resumed, moves).run(throttle, max_moves).await?;
     throttle.remove(admin, observer).await?;
     let targets = targets(&resumed, moves);
+    // These partitions may have another leader than their preferred one.
     let displaced = throttle.snapshot.select(|partition| {
         targets.contains_key(&partition.key) || (elects_all && partition.leader != partition.replicas.first().copied())
     });
+    // A reassignment also ends when it is cancelled, so the metadata must confirm the new replicas.
     mover::verify(admin, targets).await?;
     mover::elect(admin, observer, &displaced).await
 }
@@ -153,6 +158,7 @@ pub async fn warning_for_leaderless(admin: &Admin, partitions: &[TopicPartition]
 
 /// Cancels reassignments. Each move leads back to the old replicas. Those that are too late are removed from the list.
 pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
+    // A reassignment without target replicas is a cancellation.
     let outcomes = admin.alter_partition_reassignments(moves.iter().map(|planned| (planned.key.clone(), None))).await;
     let mut ended = Vec::new();
     for (key, outcome) in outcomes {
@@ -169,6 +175,7 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
     // but a broker's metadata may lag behind the controller.
     let mut now = describe(admin, &ended).await;
     for _ in 0..METADATA_RETRIES {
+        // Stale metadata still shows the replicas of the reassignment, which are neither the old nor the new ones.
         let is_stale = |planned: &Move| {
             now.get(&planned.key).is_some_and(|now| ![&planned.from, &planned.to].contains(&&now.replicas))
         };
@@ -178,6 +185,7 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
         tokio::time::sleep(METADATA_INTERVAL).await;
         now = describe(admin, &ended).await;
     }
+    // An ended move stays in the list only if the partition is back on its old replicas.
     moves.retain(|planned| {
         !ended.contains(&planned.key) || now.get(&planned.key).is_some_and(|now| now.replicas == planned.to)
     });
@@ -200,6 +208,7 @@ async fn describe(admin: &Admin, keys: &[TopicPartition]) -> BTreeMap<TopicParti
     described
 }
 
+/// Adds what has failed to an error.
 fn about(error: AdminError, subject: String) -> Error {
     Error { subject: Some(subject), error }
 }

@@ -62,15 +62,18 @@ impl<'a> Mover<'a> {
     /// Returns when no reassignment of the run is in progress any more.
     pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let resumed: Vec<&Move> = self.running.values().copied().collect();
+        // The resumed moves are throttled like new ones: they are both the starting and the running moves.
         throttle.apply(self.admin, &resumed, &resumed).await?;
 
-        let mut measured = Instant::now();
-        let mut advanced = Instant::now();
+        let mut measured_at = Instant::now();
+        let mut advanced_at = Instant::now();
         let mut furthest = 0;
         while !self.pending.is_empty() || !self.running.is_empty() {
             self.start_next(throttle, max_moves).await?;
             sleep(POLL_INTERVAL).await;
 
+            // `None` lists all reassignments. A move that the controller no longer lists has completed or was
+            // cancelled.
             let listed = self.admin.list_partition_reassignments(None).await?;
             let ended = self.running.extract_if(.., |key, _| !listed.contains_key(*key));
             let targets = ended.map(|(key, planned)| (key.clone(), planned.to.clone())).collect();
@@ -79,18 +82,18 @@ impl<'a> Mover<'a> {
                 verify(self.admin, targets).await?;
             }
 
-            if measured.elapsed() > MEASURE_INTERVAL {
+            if measured_at.elapsed() > MEASURE_INTERVAL {
                 self.measure().await;
-                measured = Instant::now();
+                measured_at = Instant::now();
             }
 
             let done = self.show_progress();
             if done > furthest {
                 furthest = done;
-                advanced = Instant::now();
-            } else if advanced.elapsed() > STALL_TIMEOUT {
+                advanced_at = Instant::now();
+            } else if advanced_at.elapsed() > STALL_TIMEOUT {
                 self.warn_of_stall();
-                advanced = Instant::now();
+                advanced_at = Instant::now();
             }
         }
         Ok(())
@@ -98,11 +101,12 @@ impl<'a> Mover<'a> {
 
     /// Starts as many moves as the limits allow. A move waits for a running reassignment of the same partition.
     async fn start_next(&mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
-        let mut copies = max_moves.saturating_sub(self.running.len());
-        let mut reorders = PARTITIONS_PER_REQUEST;
+        let mut copy_slots = max_moves.saturating_sub(self.running.len());
+        let mut reorder_slots = PARTITIONS_PER_REQUEST;
         let mut starting: Vec<&'a Move> = Vec::new();
         self.pending.retain(|&planned| {
-            let slots = if planned.added().next().is_some() { &mut copies } else { &mut reorders };
+            // A move that adds no broker copies nothing, so it does not count towards `max_moves`.
+            let slots = if planned.added().next().is_some() { &mut copy_slots } else { &mut reorder_slots };
             let waits = *slots == 0 || self.running.contains_key(&planned.key);
             if !waits {
                 *slots -= 1;
@@ -115,6 +119,8 @@ impl<'a> Mover<'a> {
         let running: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &starting, &running).await?;
 
+        // `move_partitions` lets the controller reject a change of the replica count (KIP-860). So the moves that are
+        // meant to change it need the plain request.
         let (moved, resized): (Vec<&Move>, Vec<&Move>) =
             starting.into_iter().partition(|planned| planned.from.len() == planned.to.len());
         let mut outcomes =
@@ -136,6 +142,7 @@ impl<'a> Mover<'a> {
         let directories = self.admin.within(MEASURE_INTERVAL).describe_log_dirs(receivers).await;
         let mut down = BTreeSet::new();
         for (&id, outcome) in &directories {
+            // A broker that returns an error code has responded.
             if matches!(outcome, Ok(_) | Err(AdminError::Refused { .. })) {
                 continue;
             }
@@ -151,6 +158,7 @@ impl<'a> Mover<'a> {
         self.copied = self.running.iter().map(|(&key, &planned)| (key, copied(planned))).collect();
     }
 
+    /// Reports the progress to the observer.
     /// Returns a number that grows with every copied byte and every finished move.
     fn show_progress(&self) -> u64 {
         let (moves, bytes) = self.total;
@@ -160,6 +168,7 @@ impl<'a> Mover<'a> {
         let copied = bytes - unfinished().map(|planned| planned.copied_bytes()).sum::<u64>() + partial;
         let done = copied + finished as u64 * MOVE_WEIGHT;
         let work = (done, bytes + moves as u64 * MOVE_WEIGHT);
+        // A partition may have grown since the plan, so the copied bytes can exceed the total.
         self.observer.progress(Progress { moves: (finished, moves), bytes: (copied.min(bytes), bytes), work });
         done
     }
@@ -229,6 +238,7 @@ pub async fn elect_preferred(
             match outcome {
                 Err(error) if is_deleted(&error) => {}
                 Err(error) if error.code() != Some(ErrorCode::ElectionNotNeeded) => failed.push((key, error)),
+                // The election has succeeded, or the preferred replica was the leader already.
                 _ => _ = awaited.insert(key),
             }
         }
@@ -249,6 +259,7 @@ pub async fn elect_preferred(
             sleep(POLL_INTERVAL).await;
         }
     }
+    // A partition that is still awaited after the timeout counts as failed.
     let replaced = || AdminError::Invalid("another broker leads it again".to_owned());
     failed.extend(awaited.into_iter().map(|key| (key, replaced())));
     Ok(failed)

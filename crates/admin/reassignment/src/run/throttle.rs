@@ -39,14 +39,16 @@ pub struct Throttle<'a> {
 impl<'a> Throttle<'a> {
     /// Without `rate`, the rate of an unfinished run stays in force.
     pub fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
+        // These topics have lists from an unfinished run. Only if there are any is a broker's rate that run's.
         let topics = throttled_topics(snapshot);
-        let found =
+        let existing_rate =
             snapshot.brokers.values().find_map(|broker| own_rate(&broker.configs)?.value.as_ref()?.parse::<u64>().ok());
+        // An unlisted broker is named by partitions, but is not registered, and so has no configuration.
         let registered = snapshot.brokers.iter().filter(|(_, broker)| broker.liveness != Liveness::Unlisted);
         let brokers = registered.map(|(id, _)| *id).filter(|_| !topics.is_empty()).collect();
         Throttle {
             snapshot,
-            rate: rate.or(found.filter(|_| !topics.is_empty())),
+            rate: rate.or(existing_rate.filter(|_| !topics.is_empty())),
             topics,
             has_set_rates: false,
             brokers,
@@ -63,6 +65,7 @@ impl<'a> Throttle<'a> {
         self.has_set_rates || !self.topics.is_empty()
     }
 
+    /// The error for a run that would overwrite a rate that the operator has set on a broker.
     /// Rates without lists are the operator's. Overwriting them would lose them, because a run stores no state.
     pub fn conflict(&self) -> Option<Finding> {
         let brokers = self.snapshot.brokers.iter().filter(|(_, broker)| own_rate(&broker.configs).is_some());
@@ -81,6 +84,7 @@ impl<'a> Throttle<'a> {
     /// Throttles the `starting` moves. The lists name only `running` moves, which include them, because the size of a
     /// configuration value is limited.
     pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Error> {
+        // A move that adds no broker copies nothing, and needs no throttle.
         let copies = |planned: &&&Move| planned.added().next().is_some();
         let topics: BTreeSet<&str> = starting.iter().filter(copies).map(|planned| &*planned.key.topic).collect();
         let Some(rate) = self.rate.filter(|_| !topics.is_empty()) else { return Ok(()) };
@@ -93,6 +97,7 @@ impl<'a> Throttle<'a> {
             self.topics.insert(topic.to_owned());
         }
         alter(admin, changes).await?;
+        // The rates are set once for the run, after the first lists.
         if !std::mem::replace(&mut self.has_set_rates, true) {
             let ids: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
             self.brokers.extend(&ids);
@@ -107,6 +112,7 @@ impl<'a> Throttle<'a> {
         if !self.is_set() {
             return Ok(());
         }
+        // If a broker may keep its rate, the lists stay too, so that a later run recognizes the rate and removes it.
         let missed: Vec<NodeId> = self.brokers.difference(&delete_rates(admin).await?).copied().collect();
         if !missed.is_empty() {
             observer.warn(&format!(
@@ -121,12 +127,14 @@ impl<'a> Throttle<'a> {
         alter(admin, changes.collect()).await
     }
 
+    /// The keys of the topic's lists that a run may set and delete: those that the operator has not set to `*`.
     fn changeable_lists(&self, topic: &str) -> Vec<&'static str> {
         let value = |key: &str| self.snapshot.topic_configs.get(topic)?.get(key);
         THROTTLE_LISTS.into_iter().filter(|key| value(key).is_none_or(|list| list != ALL_REPLICAS)).collect()
     }
 }
 
+/// The value of the leaders' or the followers' list, as `PARTITION:BROKER` entries.
 /// Any present replica may be the leader that sends. Only the new replicas are throttled as followers.
 fn list(key: &str, moves: &[&Move]) -> String {
     let entries = moves.iter().flat_map(|planned| {
@@ -148,12 +156,14 @@ async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Error> {
             Err(error @ AdminError::Refused { .. }) => {
                 return Err(about(error, format!("cannot change the throttle of broker {}", broker.name)));
             }
+            // The broker has not responded, and is missing from the result.
             Err(_) => {}
         }
     }
     Ok(cleared)
 }
 
+/// Applies the changes. A deleted topic and a broker that is down are no failure.
 async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Error> {
     changes.retain(|(_, changes)| !changes.is_empty());
     // A dead broker is listed until it is fenced.

@@ -58,12 +58,15 @@ fn status_request() -> DescribeActivityRequest {
     DescribeActivityRequest { include_status: true, ..DescribeActivityRequest::default() }
 }
 
+/// The page of all brokers, with their load, the busiest partitions and the balancer's status.
 async fn list(context: Context) -> Outcome {
+    // A survey sends one request to all brokers. The page gets a notice for each that has not responded.
     let survey = Survey::take(&context, &status_request()).await?;
     survey.report_missing(&context, "replicas and disks");
     let responding: Vec<i32> = survey.responses().map(|(id, _)| id).collect();
     let loads = activity::load::read(&context.admin(), &responding, BUSIEST_PARTITIONS).await;
 
+    // This page does not read the KRaft quorum. Each pair of rates is the bytes in and the bytes out per second.
     let brokers = nodes::list(&survey, None).into_iter().map(|node| {
         let load = loads.brokers.get(&node.id);
         let [bytes_in_per_sec, bytes_out_per_sec] = [0, 1].map(|index| load.map(|load| load.rates[index].into()));
@@ -83,11 +86,13 @@ async fn list(context: Context) -> Outcome {
     context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect(), balancer })
 }
 
+/// Turns the balancer on or off. With `end_drain`, it instead lets that broker have replicas again.
 async fn switch_balancer(context: Context) -> Outcome {
     let drained = context.form().get("end_drain").to_owned();
     if !drained.is_empty() {
         let id: i32 = drained.parse().map_err(|_| Error::invalid("A broker's id is a number."))?;
-        reassignment::balancer::set_draining(&context.admin(), &[id], false).await?;
+        let is_draining = false;
+        reassignment::balancer::set_draining(&context.admin(), &[id], is_draining).await?;
         return context.redirect("brokers", "The drain has ended, and the broker can get replicas again.");
     }
 

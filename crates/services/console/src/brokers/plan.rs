@@ -21,6 +21,7 @@ pub(super) enum Goal {
 }
 
 impl Goal {
+    /// Reads the goal from the form's fields. Without one, it is a rebalance.
     pub(super) fn read(form: &Form) -> Result<Goal, Error> {
         let goal = match form.get("goal") {
             "" | "rebalance" => Ok(Goal::Rebalance),
@@ -51,9 +52,12 @@ impl Goal {
     /// The moves, and what the operator should know. An error among the findings rejects the plan.
     pub(super) fn plan(&self, snapshot: &Snapshot, placement: &Placement) -> Result<(Vec<Move>, Vec<Finding>), Error> {
         let (brokers, mut partitions) = planner_input(snapshot, placement);
+        // A run would wait for ever for a reassignment that adds a replica on a broker that is down.
         let mut findings = Vec::from_iter(stuck(snapshot));
         let planned = match self {
             Goal::Cancel => {
+                // A cancellation is shown as the reverse of each move. Only the page's own finding reports the spared
+                // ones, so the text for the command line is dropped.
                 let back =
                     in_progress(snapshot).into_iter().map(|moving| Move { from: moving.to, to: moving.from, ..moving });
                 let mut moves = Vec::from_iter(back);
@@ -68,6 +72,7 @@ impl Goal {
                 return Ok((moves, spared.into_iter().chain(snapshot.incompleteness(Severity::Warning)).collect()));
             }
             Goal::Rebalance => {
+                // The ACLs may hide partitions from the user. A rebalance can do without them.
                 findings.extend(snapshot.incompleteness(Severity::Warning));
                 findings.extend(skip_offline(snapshot, plan::Goal::Rebalance, &mut partitions));
                 findings.extend(drained(snapshot));
@@ -75,6 +80,7 @@ impl Goal {
             }
             Goal::Drain(id) => {
                 snapshot.brokers.get(id).ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
+                // A drain would leave the hidden partitions on the broker, so they are an error here.
                 findings.extend(snapshot.incompleteness(Severity::Error));
                 findings.extend(skip_offline(snapshot, plan::Goal::Drain(&[*id]), &mut partitions));
                 plan::plan(&brokers, &partitions, plan::Goal::Drain(&[*id]))
@@ -85,6 +91,7 @@ impl Goal {
                 plan::change_factor(&brokers, &partitions, *factor)
             }
         };
+        // The planner's obstacles become findings, and leave the plan without moves.
         let moves = planned.map_err(|error| findings.extend(explain(error, &brokers, fmt::bytes))).unwrap_or_default();
         findings.extend(check(snapshot, &moves));
         Ok((moves, findings))
@@ -94,6 +101,8 @@ impl Goal {
 /// What makes these moves unsafe now. They may come from an older snapshot.
 pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
     let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|partition| (&partition.key, partition)).collect();
+    // This selects the partitions whose move meets a condition, given their present state. A finding without any
+    // partition is `None`.
     let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
         let selected = moves
             .iter()

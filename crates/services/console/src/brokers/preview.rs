@@ -42,8 +42,10 @@ struct Preview {
 #[derive(Default)]
 struct Planning(tokio::sync::Mutex<()>);
 
+/// The snapshot from which a plan was made, its moves, and its findings.
 type Planned = (Snapshot, Vec<Move>, Vec<health::finding::Finding>);
 
+/// Plans on a blocking thread, so that other requests continue. An invalid `exclude` becomes an error of the form.
 async fn make_plan(goal: &Goal, snapshot: Snapshot, form: &mut Form) -> Result<Planned, Error> {
     let goal = goal.clone();
     let placement = placement(&snapshot, form);
@@ -90,6 +92,7 @@ struct Row {
 }
 
 impl Page {
+    /// Builds the page. If the plan can start, this also keeps its moves under the page's random id, for `start`.
     fn new(context: &Context, goal: Goal, (snapshot, moves, findings): Planned, form: Form) -> Page {
         let resumed = in_progress(&snapshot);
         let mut listing = Listing::new(context, "");
@@ -115,6 +118,7 @@ impl Page {
             findings: Findings::new(context, findings),
             resumed: resumed.len(),
             copied_bytes: moves.iter().map(Move::copied_bytes).sum(),
+            // A move deletes its old and added replicas, except those that remain.
             deleted_replicas: moves
                 .iter()
                 .map(|moving| moving.from.len() + moving.added().count() - moving.to.len())
@@ -129,6 +133,7 @@ impl Page {
             let mut previews = previews.0.lock();
             let user = context.user().map(str::to_owned);
             let run = context.shared::<Runs>().active();
+            // The newest previews come first. A user at the limit loses the oldest own one.
             if let Some(oldest) =
                 (0..previews.len()).filter(|index| previews[*index].user == user).nth(MAX_PREVIEWS_PER_USER - 1)
             {
@@ -145,6 +150,7 @@ impl Page {
     }
 }
 
+/// Reads where replicas may go. A list with an unknown broker is an error of the form, and excludes none.
 fn placement(snapshot: &Snapshot, form: &mut Form) -> Placement {
     let ids = form.get("exclude").split([',', ' ']).filter(|id| !id.is_empty());
     let ids: Option<Vec<i32>> = ids.map(|id| id.parse().ok().filter(|id| snapshot.brokers.contains_key(id))).collect();
@@ -154,11 +160,14 @@ fn placement(snapshot: &Snapshot, form: &mut Form) -> Placement {
     Placement { exclude: ids.unwrap_or_default(), ignore_racks: form.is_checked("ignore_racks") }
 }
 
+/// Reads the cluster, plans, and shows the result with the form's errors.
 async fn preview(context: &Context, goal: Goal, mut form: Form) -> Outcome {
     let planning = context.shared::<Planning>();
     let _turn = planning.0.lock().await;
+    // A broker handles a connection's requests in order, so two clients read the layout faster.
     let clients = [context.admin(), context.second_admin()?];
     let mut snapshot = Snapshot::read_layout_with(clients.each_ref(), goal.topic(), STYLE).await?;
+    // A cancellation places no replicas, and so needs no traffic.
     if goal != Goal::Cancel {
         reassignment::rates::read(&clients[0], &mut snapshot, context.now_ms()).await;
     }
@@ -171,6 +180,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     preview(&context, Goal::read(&context.form())?, context.form()).await
 }
 
+/// Starts the previewed moves if they are still safe. Otherwise it shows a new preview with the reason.
 pub(super) async fn start(context: Context) -> Outcome {
     check_permission(&context).await?;
     let mut form = context.form();
@@ -178,6 +188,7 @@ pub(super) async fn start(context: Context) -> Outcome {
     let goal = Goal::read(&form)?;
     let rate = form.number::<std::num::NonZeroU32>("throttle").map(|mebibytes| u64::from(mebibytes.get()) << 20);
 
+    // A preview does not count if another run has started since, because the user has not seen that one.
     let active = runs.active();
     let previewed = context
         .shared::<Previews>()
@@ -190,26 +201,31 @@ pub(super) async fn start(context: Context) -> Outcome {
         form.fail(OUTDATED);
     }
     if let Some(topic) = goal.topic() {
+        // To change a replication factor, the user must type the topic's name. A mismatch is an error of the form.
         form.confirm(topic);
     }
 
     let Some(Preview { mut moves, .. }) = previewed.filter(|_| form.is_valid()) else {
         return preview(&context, goal, form).await;
     };
+    // This node's run must stop first, or it would start further moves.
     if goal == Goal::Cancel {
         runs.interrupt().await;
     }
     if goal != Goal::Cancel {
-        // A plan that was made without the balancer's status could fill a broker that it is draining.
+        // A plan that was made without the balancer's status could fill a broker that it is draining. So the request
+        // fails if that status cannot be read.
         reassignment::balancer::status_for_drain(&context.admin()).await?;
     }
 
+    // The plan is made again for its findings. Only a cancellation also takes the new moves.
     let parts = Parts { disks: true, broker_configs: true, reassignments: true };
     let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
     let (snapshot, current, mut findings) = make_plan(&goal, snapshot, &mut form).await?;
     let shown = targets(&[], &moves);
     match goal {
-        // A run of this node starts new moves all the time, and the preview has said that it stops.
+        // Unseen moves outdate the preview, unless this node's run has started them. That run starts new moves
+        // all the time, and the preview has said that it stops.
         Goal::Cancel if active.is_none() && !current.iter().all(|moving| shown.contains_key(&moving.key)) => {
             form.fail(OUTDATED)
         }

@@ -1,4 +1,6 @@
 //! Runs one plan at a time on a thread of its own, with the credentials of the user who has started it.
+//!
+//! The *balancer* runs in the active controller. It can perform a drain by itself, and keeps a drained broker empty.
 
 use std::sync::Arc;
 
@@ -55,6 +57,7 @@ pub(crate) struct Runs {
 }
 
 impl Runs {
+    /// `None` if this node has not run a plan yet.
     pub(crate) fn status(&self) -> Option<Status> {
         Some(self.status.lock().clone()).filter(|status| !status.state.is_empty())
     }
@@ -67,14 +70,17 @@ impl Runs {
     /// Returns when no further move starts. The controller continues those that have started.
     pub(super) async fn interrupt(&self) {
         self.status.lock().stop.cancel();
+        // The run holds this lock until it has ended.
         drop(self.running.lock().await);
     }
 
+    /// Starts a job, and returns at once. It fails if this node is running another one.
     pub(super) fn start(self: &Arc<Self>, context: &Context, job: Job) -> Result<(), Error> {
         let busy = |_| Error::invalid("This node already runs a plan. Wait for it or cancel it, under Operations.");
         let running = self.running.clone().try_lock_owned().map_err(busy)?;
         let runs = self.clone();
         let client = context.client_config();
+        // The token is cancelled when the console stops, and by `interrupt`.
         let stop = context.stopped();
         let title = job.goal.title();
         let user = context.user().map(str::to_owned);
@@ -102,6 +108,7 @@ impl Runs {
                 }
             };
             tracing::info!(user = ?status.user, plan = ?status.title, state = status.state, problem = ?status.problem, "a plan of the console has ended");
+            // The lock is released only after the final status is stored.
             drop(running);
         };
         crate::records::start_thread("console-plan", Box::new(move || work().boxed_local())).map_err(|error| {
@@ -112,14 +119,18 @@ impl Runs {
 }
 
 impl Job {
+    /// Performs the cancellation or the moves. A drain is left to the balancer if that would do the same.
     async fn execute(mut self, admin: &Admin, runs: &Runs) -> Result<(), run::Error> {
         let mut throttle = Throttle::new(&self.snapshot, self.rate);
         if self.goal == Goal::Cancel {
-            // First, or the balancer would start the moves again. If that fails, the other moves are still cancelled.
+            // The drains end first, or the balancer would start their moves again. If that fails, the other moves are
+            // still cancelled, and the error is returned at the end.
             let ended = end_drains(admin, &self.snapshot).await;
             if let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
+            // The plan has omitted the moves of partitions without a leader already. This only finds out whether any
+            // exist.
             let spared = run::spare_leaderless(&self.snapshot, &mut run::in_progress(&self.snapshot));
             run::cancel(admin, &mut self.moves).await?;
             match spared {
@@ -130,13 +141,16 @@ impl Job {
             return Ok(ended?);
         }
 
+        // This is the broker that the balancer must keep empty after this run has drained it. An unlisted broker is not
+        // registered, and so gets no replicas anyway.
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|broker| broker.liveness != Liveness::Unlisted)
             && let Some(balancer) =
                 Some(reassignment::balancer::status_for_drain(admin).await?).filter(|status| status.is_working())
         {
-            // The balancer continues the drain if this node stops.
+            // The user has chosen nothing that the balancer would ignore, and the balancer continues the drain if
+            // this node stops.
             if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
                 if let Some(finding) = reassignment::placement::too_full_for_balancer(&self.snapshot, &[id]) {
                     return Err(AdminError::Invalid(format!(
@@ -157,12 +171,14 @@ impl Job {
             for_balancer = Some(id);
         }
 
-        run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, self.goal == Goal::Rebalance).await?;
+        let elects_all_leaders = self.goal == Goal::Rebalance;
+        run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, elects_all_leaders).await?;
         if let Some(id) = for_balancer {
             // Otherwise the balancer would fill the broker again.
             return hand_over(admin, runs, id).await;
         }
 
+        // A drain has succeeded only if no replica is left on the broker, so all topics are read again.
         let Goal::Drain(id) = self.goal else { return Ok(()) };
         // A broker that is behind on the metadata may still show the old replicas of a moved partition.
         let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
@@ -184,7 +200,8 @@ impl Job {
 async fn end_drains(admin: &Admin, snapshot: &Snapshot) -> Result<(), AdminError> {
     let mut ids = reassignment::balancer::status_for_drain(admin).await?.draining;
     ids.retain(|id| snapshot.partitions.iter().any(|partition| partition.replicas.contains(id)));
-    if ids.is_empty() { Ok(()) } else { reassignment::balancer::set_draining(admin, &ids, false).await }
+    let is_draining = false;
+    if ids.is_empty() { Ok(()) } else { reassignment::balancer::set_draining(admin, &ids, is_draining).await }
 }
 
 /// Lets the balancer drain a broker. The run is done only when the broker is empty, because the user may then stop it.
@@ -195,9 +212,11 @@ async fn hand_over(admin: &Admin, runs: &Runs, id: i32) -> Result<(), run::Error
         status.work = (done as u64, total as u64);
     };
     let warn = |text: &str| runs.warn(text);
+    // False means that the balancer was turned off, or that the drain was cancelled.
     if !reassignment::balancer::drain(admin, &[id], &show, &warn).await? {
         return Err(AdminError::Invalid(reassignment::balancer::DRAIN_ENDED.to_owned()).into());
     }
+    // The warnings about what held up the drain are obsolete.
     runs.status.lock().problem = None;
     Ok(())
 }
@@ -205,6 +224,7 @@ async fn hand_over(admin: &Admin, runs: &Runs, id: i32) -> Result<(), run::Error
 impl Observer for Runs {
     fn progress(&self, progress: Progress) {
         let mut status = self.status.lock();
+        // A finished move makes the last warning obsolete.
         if progress.moves.0 > status.moves.0 {
             status.problem = None;
         }

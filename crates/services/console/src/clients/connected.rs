@@ -59,7 +59,7 @@ struct Row {
     rejected: Vec<String>,
     /// The oldest first.
     oldest_versions: Vec<Version>,
-    /// That of the first.
+    /// How old the first of these versions is, for sorting. The larger, the older.
     #[serde(skip)]
     age: Option<(bool, i16)>,
 }
@@ -74,6 +74,7 @@ struct Version {
     is_old: bool,
 }
 
+/// The page of the clients, filtered by `busy`, `throttled` and the search.
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "-traffic");
     let only_busy = context.query("busy") == "true";
@@ -82,7 +83,7 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut rows = read(&context).await?;
     rows.retain(|row| (!only_busy || row.bytes_per_second() > 0.0) && (!only_throttled || row.is_throttled));
     rows.retain(|row| listing.search.is_empty() || listing.matches(&row.text()));
-    // A descending list is reversed later, and equal rows stay in the order of their client ids.
+    // `page_of` reverses a descending list. Reversing it here too keeps equal rows in the order of their client ids.
     if listing.is_descending && listing.sort != "client" {
         rows.reverse();
     }
@@ -98,11 +99,13 @@ pub(super) async fn list(context: Context) -> Outcome {
         listing,
         pages: Pages::default(),
     };
+    // A topic is linked only if its page exists, so the shown ones are looked up.
     let named = page.clients.iter().flat_map(Row::topic_lists).flat_map(|(_, topics)| topics.iter().take(SHOWN_TOPICS));
     page.pages = Pages::of_topics(&context, named.cloned().collect()).await;
     context.page("Clients", &page)
 }
 
+/// Sorts in ascending order. For `client` and unknown columns, the rows stay in the order of their client ids.
 fn sort(rows: &mut [Row], column: &str) {
     let key: fn(&Row) -> f64 = match column {
         "principal" => return rows.shared_sort_by(|a, b| a.principal.cmp(&b.principal)),
@@ -124,15 +127,18 @@ fn sort(rows: &mut [Row], column: &str) {
 async fn read(context: &Context) -> Result<Vec<Row>, Error> {
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let request = history::request(DescribeActivityRequest::default(), &query);
+    // A survey sends the request to all brokers. This one fails if none responds.
     let survey = Survey::require(context, &request, "clients").await?;
     activity::note_if_restricted(&context.admin(), clients::HIDDEN_CLIENTS).await;
     let clients::Clients { mut all, now_ms, .. } = clients_of(context, &survey);
 
+    // The cluster's own brokers and controllers are no clients.
     all.retain(|client| !clients::is_own_node(client));
     all.shared_sort_by(|a, b| (&a.client_id, &a.principal, &a.host).cmp(&(&b.client_id, &b.principal, &b.host)));
     Ok(all.into_iter().map(|client| Row::new(client, now_ms)).collect())
 }
 
+/// Combines the brokers' reports into one entry for each client, with a notice for each report that is incomplete.
 fn clients_of(context: &Context, survey: &Survey) -> clients::Clients {
     let mut reports = activity::Reports::default();
     for (broker, response) in survey.responses() {

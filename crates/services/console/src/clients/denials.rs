@@ -38,10 +38,12 @@ struct Denied {
     acl: Option<String>,
 }
 
+/// The page of the denials. Equal ones from several brokers share a row.
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "-time");
     let request = DescribeActivityRequest { include_denials: true, ..Default::default() };
     let survey = Survey::require(&context, &request, "denials").await?;
+    // Each denial has its latest time and its total count.
     let mut combined: BTreeMap<Denied, (i64, i64)> = BTreeMap::new();
     for denial in survey.responses().flat_map(|(_, response)| &response.denials) {
         let (at_ms, count) = combined.entry(Denied::of(denial)).or_default();
@@ -51,6 +53,7 @@ pub(super) async fn list(context: Context) -> Outcome {
     let matching = combined.into_iter().filter(|(what, _)| listing.matches(&what.text()));
     let mut rows: Vec<Row> = matching.map(|(what, (at_ms, count))| Row { what, at_ms, count }).collect();
     match listing.sort.as_str() {
+        // The map is ordered by principal already.
         "principal" => {}
         "count" => rows.shared_sort_by_key(|row| row.count),
         _ => rows.shared_sort_by_key(|row| row.at_ms),

@@ -37,10 +37,12 @@ struct Row {
 }
 
 impl Row {
+    /// Identifies a series.
     fn key(&self) -> ([&String; 4], &[String]) {
         ([&self.client_id, &self.client_instance_id, &self.principal, &self.name], self.labels.as_slice())
     }
 
+    /// The value with up to three decimals, or in scientific notation if it is very small or very large.
     fn rounded(&self) -> String {
         match self.value.abs() {
             0.0 | 0.001..1e15 => ((self.value * 1000.0).round() / 1000.0).to_string(),
@@ -49,6 +51,7 @@ impl Row {
     }
 }
 
+/// The page of the latest value of each series. The brokers apply the search.
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
     let filter = listing.search.as_str().into();
@@ -76,6 +79,7 @@ pub(super) async fn list(context: Context) -> Outcome {
     match listing.sort.as_str() {
         "metric" => rows.shared_sort_by(|a, b| a.name.cmp(&b.name)),
         "value" => rows.shared_sort_by(|a, b| a.value.total_cmp(&b.value)),
+        // The rows are ordered by client already.
         _ => {}
     }
     context.page("Client metrics", &Metrics { series: listing.page_of(rows), listing })

@@ -32,6 +32,7 @@ pub(super) async fn restart_task(context: Context) -> Outcome {
 }
 
 /// Sends a request to a path below the connector, and returns to the connector's page.
+/// `query` is the request's query string, and `message` is what that page shows.
 async fn send(context: &Context, method: Method, path: &[&str], query: &str, message: &str) -> Outcome {
     let name = context.name("connector");
     worker(context)?.call(method, &[&["connectors", name], path].concat(), query, None).await?;
@@ -49,6 +50,7 @@ struct Delete<'a> {
 impl Delete<'_> {
     async fn load(context: &Context, form: Form) -> Result<Delete<'_>, Error> {
         let name = context.name("connector");
+        // This only fails the request if the connector does not exist or cannot be read.
         stored_config(&worker(context)?, name).await?;
         Ok(Delete { name, link: link(name), form })
     }
@@ -61,6 +63,7 @@ pub(super) async fn confirm_delete(context: Context) -> Outcome {
 
 pub(super) async fn delete(context: Context) -> Outcome {
     let mut page = Delete::load(&context, context.form()).await?;
+    // The user must have typed the connector's name.
     if !page.form.confirm(page.name) {
         return context.rejected(&format!("Delete {}", page.name), &page);
     }

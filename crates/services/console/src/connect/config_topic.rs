@@ -31,6 +31,7 @@ pub(crate) struct RecordMasker {
     worker: Option<Connect>,
     /// The console's runtime. The client's pooled connections must not belong to the runtime of a scan, which ends.
     runtime: Handle,
+    /// The masker of each plug-in that was looked up. `None` if the lookup has failed.
     by_class: Arc<Mutex<HashMap<String, Option<Arc<Masker>>>>>,
 }
 
@@ -59,11 +60,13 @@ impl RecordMasker {
             return true;
         };
         let mut masked = stored.clone();
+        // The record `session-key` has the workers' signing key in this field.
         if let Some(key) = masked.get_mut("key") {
             *key = MASK.into();
         }
         if let Some(Value::Object(properties)) = masked.get_mut("properties") {
             let masker = self.masker(text(&stored["properties"][CLASS_KEY])).await;
+            // Without the plug-in's masker, every value that is not public is hidden.
             for (key, value) in properties.iter_mut().filter(|(key, _)| !PUBLIC_KEYS.contains(&key.as_str())) {
                 *value = match (&masker, &*value) {
                     (_, Value::Null) => continue,
@@ -79,11 +82,13 @@ impl RecordMasker {
         has_changed
     }
 
+    /// The masker that knows a plug-in's password keys.
     /// `None` if the worker does not return the plug-in's definitions.
     async fn masker(&self, class: String) -> Option<Arc<Masker>> {
         if let Some(known) = self.by_class.lock().get(&class) {
             return known.clone();
         }
+        // The class comes from a record, which any producer may have written. So the lookups are limited.
         let worker = self
             .worker
             .clone()

@@ -1,4 +1,7 @@
 //! Creates and edits connectors with a form that is generated from their plug-in's keys.
+//!
+//! A form shows each secret as a *mask*. When it is shown again, the session keeps the secrets that the user has typed
+//! in a *draft*, so that a mask that comes back can be replaced with its secret.
 
 use askama::Template;
 use axum::http::StatusCode;
@@ -59,11 +62,13 @@ struct Page {
     warnings: Config,
     /// The id under which the session keeps the typed secrets.
     draft: String,
+    /// The lines of the field for further keys that are not `KEY=VALUE`, to be shown again.
     #[serde(skip)]
     extra: String,
 }
 
 impl Page {
+    /// `existing` is the connector's name, or `None` for a new one.
     fn new(existing: Option<&str>, config: &Config, report: &Report, form: Form) -> Page {
         Page {
             existing: existing.map(str::to_owned),
@@ -101,6 +106,7 @@ async fn new_config(worker: &Connect, class: &str) -> Result<Config, Error> {
     }
 }
 
+/// Shows the list of plug-ins, or the form for the plug-in in the parameter `class`.
 pub(super) async fn show_new(context: Context) -> Outcome {
     let worker = worker(&context)?;
     if context.query("class").is_empty() {
@@ -133,21 +139,24 @@ pub(super) async fn save(context: Context) -> Outcome {
 }
 
 /// Validates the form, and stores the connector unless the user has only asked for the validation.
+/// `stored` is the present configuration. For a new connector, it has only the class.
 async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, stored: Config) -> Outcome {
     let mut form = context.form();
     let drafts = context.of_session::<Drafts>();
     let name = existing.map_or_else(|| form.required(NAME_KEY), str::to_owned);
-    let (mut config, extra) = fields::read(&form);
+    let (mut config, invalid_lines) = fields::read(&form);
     if config.len() > MAX_KEYS {
         return Err(Error::invalid(format!("A configuration may have at most {MAX_KEYS} keys.")));
     }
     config.insert(NAME_KEY.to_owned(), name.clone());
     config.insert(CLASS_KEY.to_owned(), stored.get(CLASS_KEY).cloned().unwrap_or_default());
-    if !extra.is_empty() {
+    if !invalid_lines.is_empty() {
         form.reject(EXTRA_FIELD, "Write each line as KEY=VALUE.");
     }
     let definitions = Report::definitions(worker, &config).await?;
     let masker = definitions.masker();
+    // A mask stands for the typed secret if the draft has one, and otherwise for the stored one. The typed secrets are
+    // collected in between, so that the next draft has no stored secret.
     match drafts.find(form.get("draft")) {
         Some(typed) => _ = masker.unmask(&mut config, &typed),
         None => reject_masks(&mut form, &config),
@@ -155,6 +164,7 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
     let typed_secrets = masker.secrets_of(&config);
     masker.unmask(&mut config, &stored);
 
+    // If the validation has failed as a whole, the definitions still give the form its fields.
     let report = validate(worker, &config, &mut form).await?.unwrap_or(definitions);
     if form.is_valid() && !form.is_checked("validate") {
         match store(worker, &name, existing.is_some(), &config).await {
@@ -162,6 +172,7 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
                 drafts.remove(form.get("draft"));
                 return context.redirect(link(&name), message);
             }
+            // Connect also responds with 409 during a rebalance, which is not the name's fault.
             Err(error) if error.status == StatusCode::CONFLICT && error.message.contains("exists") => {
                 form.reject(NAME_KEY, error)
             }
@@ -171,10 +182,12 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
     let draft = drafts.keep(form.get("draft"), typed_secrets);
     let is_validated = form.is_valid();
     let warnings = report.warnings();
-    let page = Page { is_validated, warnings, draft, extra, ..Page::new(existing, &config, &report, form) };
+    let page =
+        Page { is_validated, warnings, draft, extra: invalid_lines, ..Page::new(existing, &config, &report, form) };
     if page.is_validated { context.page(&page.title(), &page) } else { context.rejected(&page.title(), &page) }
 }
 
+/// Makes the user type each masked value again.
 /// Without its draft, a mask could stand for a typed secret or for the stored one.
 fn reject_masks(form: &mut Form, config: &Config) {
     for key in config.iter().filter(|(_, value)| value.contains(MASK)).map(|(key, _)| key) {
@@ -194,6 +207,7 @@ async fn validate(worker: &Connect, config: &Config, form: &mut Form) -> Result<
             }
             Ok(Some(report))
         }
+        // A missing permission fails the request. Any other error appears in the form.
         Err(error) if error.status == StatusCode::FORBIDDEN => Err(error),
         Err(error) => {
             form.fail(error);
@@ -202,6 +216,7 @@ async fn validate(worker: &Connect, config: &Config, form: &mut Form) -> Result<
     }
 }
 
+/// Replaces the configuration of an existing connector, or creates a new one.
 /// Returns the message for the next page.
 async fn store(worker: &Connect, name: &str, exists: bool, config: &Config) -> Result<&'static str, Error> {
     if exists {

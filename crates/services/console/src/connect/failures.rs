@@ -13,12 +13,14 @@ pub(crate) struct Failure {
     condition: Active,
 }
 
+/// The failed connectors of all Connect clusters, each with the condition that a Vltava worker would raise for it.
 pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
     let connectors = super::all_connectors(context, |error| context.missing(format!("The connectors: {error}"))).await;
     let failures = connectors.iter().filter(|connector| connector.has_failed()).map(|connector| {
         let cause = connector.first_error().unwrap_or("the worker reports no error".to_owned());
         let condition = CONNECTOR_FAILED.because(cause).connector(&connector.name).with("url", &connector.worker_url);
         let group = connector.is_sink().then(|| connector.group.clone());
+        // The condition comes from no node, and the time at which it began is unknown.
         Failure { link: connector.link(), group, condition: condition.describe("Connect", None, 0) }
     });
     failures.collect()
@@ -43,6 +45,7 @@ impl Failure {
     }
 
     /// Points the link to a failed connector at its own Connect cluster.
+    /// The pair is the label and the link of a finding's subject.
     pub(crate) fn relink(failures: &[Failure], (_, link): &mut (String, String)) {
         if let Some(failure) = failures.iter().find(|failure| failure.link.ends_with(&format!("/{link}"))) {
             link.clone_from(&failure.link);

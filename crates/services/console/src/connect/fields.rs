@@ -63,6 +63,7 @@ impl Report {
     /// The definitions for a configuration, including those of its transforms and converters. The request has only the
     /// keys that select plug-ins. Without a name it is invalid, so the connector does not contact its system.
     pub(super) async fn definitions(worker: &Connect, config: &Config) -> Result<Report, Error> {
+        // These keys list the transforms and the predicates, or name the class of one of them or of a converter.
         let selects_plugin = |key: &str| match key.split('.').collect::<Vec<_>>()[..] {
             ["transforms" | "predicates"] | ["transforms" | "predicates", .., "type"] | [_, "converter"] => true,
             _ => key == CLASS_KEY,
@@ -74,6 +75,7 @@ impl Report {
         items(&self.0["configs"])
     }
 
+    /// The masker that hides the values of the keys with the type PASSWORD.
     pub(super) fn masker(&self) -> Masker {
         Masker::new(self.entries().iter().map(|entry| &entry["definition"]))
     }
@@ -91,6 +93,7 @@ impl Report {
     }
 
     /// A field for each defined key, and one for each other key that has a value or an error.
+    /// The fields are grouped into sections, of which the plug-in's main settings come first.
     pub(super) fn sections(&self, config: &Config, form: &Form) -> Vec<Section> {
         let masker = self.masker();
         let defined = self.entries().iter().filter(|entry| entry["definition"].is_object());
@@ -101,6 +104,7 @@ impl Report {
                 fields.push((OTHER_SECTION.to_owned(), Field { key, ..Field::default() }));
             }
         }
+        // The name and the class have their own places in the form, and get no field here.
         let mut sections = Vec::from([MAIN_SECTION, OWN_SECTION].map(Section::new));
         for (title, mut field) in
             fields.into_iter().filter(|(_, field)| field.key != NAME_KEY && field.key != CLASS_KEY)
@@ -128,6 +132,7 @@ impl Section {
         Section { title: title.to_owned(), fields: Vec::new() }
     }
 
+    /// Whether the section is expanded when the page appears.
     pub(super) fn is_open(&self) -> bool {
         self.title == MAIN_SECTION || self.fields.iter().any(|field| field.is_set || field.error.is_some())
     }
@@ -153,6 +158,7 @@ impl Field {
         let definition = &entry["definition"];
         let choices = match definition["type"].as_str() {
             Some("BOOLEAN") => vec!["true".to_owned(), "false".to_owned()],
+            // A list can have several values, so it gets no single choice.
             Some("LIST") => Vec::new(),
             _ => items(&entry["value"]["recommended_values"]).iter().map(text).collect(),
         };
@@ -166,7 +172,7 @@ impl Field {
         };
         let is_important = field.is_required || definition["importance"] == "HIGH";
         let title = match definition["group"].as_str() {
-            // The keys of one transform or predicate stay together.
+            // The keys of one transform or predicate stay together. Their group has a name such as `Transforms: mask`.
             Some(group) if !is_important || group.contains(": ") => group,
             None if !is_important => OWN_SECTION,
             _ => MAIN_SECTION,
@@ -174,16 +180,20 @@ impl Field {
         (title.to_owned(), field)
     }
 
+    /// Adds the masked value and the error of the field's key.
     fn fill(&mut self, config: &Config, masker: &Masker, form: &Form) {
         self.is_set = config.contains_key(&self.key);
         self.value = masker.mask(&self.key, config.get(&self.key).map_or("", String::as_str));
+        // A password input would hide a value that must stay visible, such as a config provider's variable.
         self.is_secret = masker.is_secret(&self.key) && (self.value.is_empty() || self.value == MASK);
         self.error = form.error(&field_of(&self.key)).map(str::to_owned);
+        // The present value must stay selectable, or saving the form would change it.
         if !self.choices.is_empty() && !self.value.is_empty() && !self.choices.contains(&self.value) {
             self.choices.push(self.value.clone());
         }
     }
 
+    /// Whether the field needs an input with several lines.
     pub(super) fn has_lines(&self) -> bool {
         self.value.contains('\n') || MULTI_LINE_NAMES.iter().any(|name| self.key.ends_with(name))
     }

@@ -48,6 +48,7 @@ pub(crate) fn link(connector: &str) -> String {
     format!("connect/{}", url::segment(connector))
 }
 
+/// The client of the request's Connect cluster. It is an error if there is none.
 pub(crate) fn worker(context: &Context) -> Result<Connect, Error> {
     let message = "No Connect worker is configured. Set vltava.connect.listener or vltava.console.connect.url.";
     context.connect()?.ok_or_else(|| Error::not_found(message))
@@ -63,6 +64,7 @@ pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) ->
     for ((path, worker), list) in clusters.iter().zip(lists) {
         match list {
             Ok(list) => {
+                // `path` is that of the cluster's list of connectors, below which their own pages are.
                 connectors.extend(Connector::all_in(context, &list).map(|connector| connector.listed_at(path, worker)))
             }
             Err(error) if error.status == StatusCode::FORBIDDEN => {}

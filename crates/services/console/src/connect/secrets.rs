@@ -27,6 +27,7 @@ impl std::ops::Deref for Masker {
 }
 
 impl Masker {
+    /// `definitions` are those of the plug-in's keys, as a worker returns them.
     pub(crate) fn new<'a>(definitions: impl IntoIterator<Item = &'a Value>) -> Masker {
         let passwords = definitions.into_iter().filter(|definition| definition["type"] == "PASSWORD");
         Masker(config::secrets::Masker::new(passwords.map(|definition| text(&definition["name"]))))
@@ -44,12 +45,15 @@ pub(super) struct Drafts(Mutex<VecDeque<(String, Config)>>);
 
 impl Drafts {
     /// Returns the id for the form, which is empty without secrets. Secrets over the limit are not kept.
+    /// `previous` is the id of the draft that this one replaces.
     pub(super) fn keep(&self, previous: &str, secrets: Config) -> String {
         self.remove(previous);
         if secrets.is_empty() {
             return String::new();
         }
         let id = format!("{:x}", u128::from_be_bytes(runtime::random_bytes()));
+        // A draft over the limit still gets an id. `find` then misses it, and the user is asked to type the secrets
+        // again.
         if secrets.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MAX_DRAFT_BYTES {
             let mut drafts = self.0.lock();
             drafts.truncate(MAX_DRAFTS - 1);
@@ -60,6 +64,7 @@ impl Drafts {
 
     /// `None` if the draft is no longer kept.
     pub(super) fn find(&self, id: &str) -> Option<Config> {
+        // A form without an id has had no secrets, so nothing is lost.
         if id.is_empty() {
             return Some(Config::new());
         }

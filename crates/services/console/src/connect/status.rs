@@ -55,12 +55,14 @@ struct Job {
 }
 
 impl Job {
+    /// Reads the status of a connector's instance or of a task from the worker's JSON.
     /// `is_masked` hides the texts that can quote a record.
     fn of(status: &Value, is_masked: bool) -> Job {
         let trace = status["trace"].as_str();
         let shown = |text: &str| if is_masked { MASKED_ERROR } else { text }.to_owned();
         let details = status["details"].as_object().into_iter().flatten().filter(|(name, _)| *name != "warnings");
         let details = details.filter_map(|(name, value)| match value {
+            // A sentence that the trace has too would appear twice.
             Value::String(text) if text.contains(' ') && trace.is_some_and(|trace| trace.contains(text.as_str())) => {
                 None
             }
@@ -69,6 +71,7 @@ impl Job {
             _ => Some((name.clone(), value.to_string())),
         });
         let warnings: Config = serde_json::from_value(status["details"]["warnings"].clone()).unwrap_or_default();
+        // The captures are the topic, the partition and the offset.
         let position = trace.and_then(|trace| POSITION.as_ref()?.captures(trace));
         Job {
             task: status["id"].as_u64(),
@@ -135,6 +138,8 @@ pub(crate) struct Connector {
 impl Connector {
     fn of(context: &Context, name: &str, status: &Value, config: &Config) -> Connector {
         let configured = Configured::of(config);
+        // The console's masking rules may hide fields of the connector's topics from this user, and errors can quote
+        // records.
         let is_masked = context.config().masking.hides(context.principal(), configured.all());
         Connector {
             name: name.to_owned(),
@@ -166,6 +171,7 @@ impl Connector {
         self.link.clone()
     }
 
+    /// A standing query is a connector that runs an SQL statement at intervals.
     /// The SQL page with the statement of a standing query, below the same Connect cluster as its own page.
     pub(crate) fn sql_link(&self) -> Option<String> {
         let (root, _) = self.link.rsplit_once("connect/")?;
@@ -193,7 +199,9 @@ impl Connector {
         self.jobs().any(|job| job.state == FAILED)
     }
 
+    /// The state that pages show.
     /// A running connector has the state of its tasks.
+    /// It is degraded if some of them do not run.
     pub(crate) fn label(&self) -> String {
         match self.tasks_in(FAILED) {
             0 if self.instance.state == "RUNNING" && self.tasks.iter().any(|task| task.is_stalled) => {
@@ -207,6 +215,7 @@ impl Connector {
         }
     }
 
+    /// The CSS class of that state.
     pub(crate) fn tone(&self) -> &'static str {
         match self.label().as_str() {
             "failed" => "bad",
@@ -215,6 +224,7 @@ impl Connector {
         }
     }
 
+    /// The start of the first error of the instance or of a task.
     pub(super) fn first_error(&self) -> Option<String> {
         let trace = self.jobs().find_map(|job| job.trace.as_deref())?;
         Some(trace.lines().next()?.chars().take(ERROR_CHARS).collect())
@@ -226,6 +236,7 @@ impl Connector {
 struct List {
     /// The topic whose connectors these are.
     topic: Option<String>,
+    /// For each Connect cluster, its name, the path of its list, and whether this is its page.
     #[serde(skip)]
     clusters: Vec<(String, String, bool)>,
     is_configured: bool,
@@ -236,6 +247,7 @@ struct List {
     listing: Listing,
 }
 
+/// The list of connectors. As a tab of a topic, it has only those that use the topic.
 pub(crate) async fn list(context: Context) -> Outcome {
     let topic = crate::topics::scope(&context).await?;
     let clusters = context.connect_clusters();
@@ -256,6 +268,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
     }
     connectors.shared_sort_by(|a, b| a.name.cmp(&b.name));
     if listing.sort == "state" {
+        // The failed connectors come first.
         connectors.sort_by_cached_key(|connector| (!connector.has_failed(), connector.instance.state.clone()));
     }
     let connectors = listing.page_of(connectors);
@@ -287,6 +300,8 @@ struct WithoutWorker {
     findings: Findings,
 }
 
+/// The page of one connector. If the worker does not have it or does not respond, it shows the conditions (the problems
+/// that nodes have raised) alone.
 pub(super) async fn show(context: Context) -> Outcome {
     let error = match show_from_worker(&context).await {
         Err(error) if error.status == StatusCode::NOT_FOUND || error.status.is_server_error() => error,
@@ -295,12 +310,14 @@ pub(super) async fn show(context: Context) -> Outcome {
     let name = context.name("connector");
     let subject = conditions::Subject { connector: Some(name.to_owned()), ..Default::default() };
     let findings = Findings::of(&context, subject).await;
+    // Without any condition, the worker's error says more than an empty page.
     if findings.rows.is_empty() && context.connect()?.is_some() {
         return Err(error);
     }
     context.page(name, &WithoutWorker { name: name.to_owned(), reason: error.message, findings })
 }
 
+/// Renders the page from the worker's configuration, status and topics.
 async fn show_from_worker(context: &Context) -> Outcome {
     let worker = worker(context)?;
     let name = context.name("connector");
@@ -309,6 +326,7 @@ async fn show_from_worker(context: &Context) -> Outcome {
     let (config, status, topics) = join3(stored_config(&worker, name), status, topics).await;
     let config = config?;
     let mut connector = Connector::of(context, name, &status?, &config);
+    // A failed task links to the record at which it has failed, unless that has been deleted since.
     let positions: BTreeSet<Position> = connector.tasks.iter().filter_map(|task| task.position.clone()).collect();
     let absent = pages::absent_records(&context.admin(), positions).await;
     for task in &mut connector.tasks {
@@ -318,10 +336,12 @@ async fn show_from_worker(context: &Context) -> Outcome {
     let topics = context.partial("The topics that the connector has used", topics);
     let topics: Vec<String> = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
     let config = masker(&worker, &connector.class).await.mask_all(&config);
+    // A sink's graphs are those of its consumer group.
     let subject = match connector.is_sink() {
         true => activity_reports::Subject::Group(connector.group.clone()),
         false => activity_reports::Subject::Connector(name.to_owned()),
     };
+    // A topic is linked only if its page exists.
     let linked = topics.iter().chain(&connector.configured.dead_letters).cloned().collect();
     let (findings, lag, graphs, pages) = tokio::join!(
         findings(context, &connector),
@@ -332,6 +352,8 @@ async fn show_from_worker(context: &Context) -> Outcome {
     context.page(name, &Detail { connector, findings, lag, graphs, topics, config, pages })
 }
 
+/// The connector's conditions. A cause that a trace on the same page repeats, or that must stay masked, only points
+/// there.
 async fn findings(context: &Context, connector: &Connector) -> Findings {
     let subject = conditions::Subject { connector: Some(connector.name.clone()), ..Default::default() };
     let mut findings = Findings::of(context, subject).await;
@@ -348,19 +370,24 @@ async fn findings(context: &Context, connector: &Connector) -> Findings {
     findings
 }
 
+/// The lag of a sink's consumer group. `None` for a source.
 async fn lag_of(context: &Context, connector: &Connector) -> Option<Lag> {
     let group = connector.is_sink().then_some(connector.group.as_str())?;
     // A task that fails at its first record has neither an offset nor an assignment.
+    // So one partition of each configured topic is passed as assigned, which makes the lag cover the whole topic.
     let assigned = connector.configured.names.iter().map(|topic| TopicPartition::new(topic.as_str(), 0)).collect();
-    let mut positions = lag::in_records(context, &[(group, false)], &[(group, assigned)].into()).await;
+    let is_share_group = false;
+    let mut positions = lag::in_records(context, &[(group, is_share_group)], &[(group, assigned)].into()).await;
     lag::add_time(context, &mut positions).await;
     Some(Lag::of(positions.first()?))
 }
 
+/// Reads a resource below a connector, such as `status` or `topics`.
 pub(super) async fn part(worker: &Connect, connector: &str, part: &str) -> Result<Value, Error> {
     worker.call(Method::GET, &["connectors", connector, part], "", None).await
 }
 
+/// The masker for the password keys of a plug-in.
 /// If the worker no longer has the plug-in, only the names of the keys show which are secret.
 async fn masker(worker: &Connect, class: &str) -> Masker {
     let definitions = worker.call(Method::GET, &["connector-plugins", class, "config"], "", None).await;

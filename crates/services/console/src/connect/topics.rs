@@ -30,12 +30,15 @@ pub(crate) struct Configured {
 }
 
 impl Configured {
+    /// A standing query is a connector that runs an SQL statement at intervals.
     pub(super) fn of(config: &Config) -> Configured {
         let value = |key: &str| config.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
         let lists = TOPIC_KEYS.iter().filter(|key| **key != DEAD_LETTER_KEY).filter_map(|key| value(key));
         let names: BTreeSet<String> =
             lists.flat_map(|list| list.split(',')).map(|name| name.trim().to_owned()).collect();
+        // Only a sink has `topics`. A source's transforms may route its records to any topic.
         let is_routed = value("topics").is_none() && value("transforms").is_some();
+        // A name with `$` has a variable, which is resolved later.
         let is_literal = !names.is_empty() && !names.iter().any(|name| name.contains('$'));
         // A standing query reads the topics in its statement.
         let is_query = value("query").is_some() && value("every.ms").is_some();
@@ -49,6 +52,7 @@ impl Configured {
     }
 }
 
+/// The names of the connectors that use a topic.
 /// `all` is the response to `GET /connectors?expand=info`.
 pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topic: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
@@ -68,20 +72,22 @@ pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topi
     for names in others.chunks(LOOKUPS_AT_ONCE) {
         let lookups: Vec<_> = names.iter().map(|name| part(worker, name, "topics")).collect();
         let responses = join_all(lookups).await;
-        let has_failed = responses.iter().all(Result::is_err);
+        let have_all_failed = responses.iter().all(Result::is_err);
         for (name, response) in names.iter().zip(responses) {
             let used = context.partial("The topics that connectors have used", response).unwrap_or_default();
             if items(&used[name]["topics"]).iter().any(|item| item == topic) {
                 found.insert(name.clone());
             }
         }
-        if has_failed {
+        // If a whole batch has failed, further lookups would probably fail too, as when topic tracking is off.
+        if have_all_failed {
             break;
         }
     }
     found
 }
 
+/// Whether a configuration lists the topic, or has a `topics.regex` that matches its whole name.
 fn names_topic(config: &Value, topic: &str) -> bool {
     let mut listed = TOPIC_KEYS.iter().filter_map(|key| config[key].as_str()).flat_map(|list| list.split(','));
     let compile =

@@ -27,6 +27,7 @@ pub(super) async fn add_to(context: &Context, topics: &mut BTreeMap<String, Topi
         for reader in readers.filter(|reader| reader.kind == SHARE_GROUP && reader.name == group.name) {
             reader.dead_letter_topic = Some(name.clone());
         }
+        // The dead letter topic gets the writer only if it is among the drawn topics.
         if let Some(topic) = topics.get_mut(&name) {
             let link = format!("{}/dead-letters", crate::groups::link(&group.name));
             let state = Some("dead letters".to_owned());

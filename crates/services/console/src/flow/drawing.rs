@@ -1,5 +1,6 @@
 //! Lays the flow out in three columns. A writer or a reader of several topics is one box, with a row for each topic.
 //! A standing query both reads and writes. Its box stands among the readers, and an arrow leads back to its topic.
+//! A standing query is a connector that runs an SQL statement at intervals. All lengths are in pixels.
 
 use askama::Template;
 
@@ -29,6 +30,7 @@ pub(super) struct Drawing {
     edges: Vec<Edge>,
 }
 
+/// A box. `tone` is the CSS class of its color.
 struct Node {
     x: usize,
     y: usize,
@@ -61,11 +63,13 @@ impl Node {
     }
 
     fn height(&self) -> usize {
+        // The box ends a little above the middle of the line that would follow its last one.
         self.row_y(self.rows.len()) - self.y - 3
     }
 
     /// The middle of a row's first line.
     fn row_y(&self, index: usize) -> usize {
+        // The middle of the letters is 4 pixels above their baseline.
         self.baseline(self.title_lines.len() + self.row_lines[..index].iter().map(Vec::len).sum::<usize>()) - 4
     }
 }
@@ -79,10 +83,12 @@ struct Edge {
 }
 
 impl Edge {
+    /// The curve between a row of a writer's or a reader's box and the box of its topic.
     /// `index` is the position of `row` in the box `node`.
     fn between(node: &Node, index: usize, row: &Row<'_>, topic: &Node) -> Edge {
         // An arrow ends at the topic's title, apart from the lines to the topic's own readers.
         let topic_y = if row.is_result { topic.baseline(0) - 4 } else { topic.row_y(0) };
+        // Sorting by x puts the left box first. The curve leaves its right edge, and is horizontal at both ends.
         let mut ends = [(node.x, node.row_y(index)), (topic.x, topic_y)];
         ends.sort_unstable();
         let [(left_box, left_y), (right, right_y)] = ends;
@@ -98,6 +104,7 @@ impl Edge {
 }
 
 impl Drawing {
+    /// Places the boxes topic by topic from the top, and then connects them.
     pub(super) fn of(topics: &[Topic]) -> Drawing {
         let mut drawing = Drawing::default();
         let mut writers = Side::new(topics, |topic| &topic.writers);
@@ -124,6 +131,7 @@ impl Drawing {
         }
 
         drawing.height = sides.iter().map(|side| side.bottom).fold(y, usize::max);
+        // The topics' boxes were added first, so a topic's index is also that of its box.
         for Side { peers, boxes, .. } in sides {
             for (edges, node) in peers.iter().zip(boxes) {
                 for (index, row) in edges.iter().enumerate() {
@@ -147,6 +155,7 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
+    /// `is_only` is set for the only row of a box, which need not name its topic.
     fn text(&self, topics: &[Topic], is_only: bool) -> String {
         let name = &topics[self.topic].name;
         let note = self.peer.note();
@@ -172,6 +181,7 @@ struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
+    /// Groups the topics' writers or readers, as `of_topic` selects them, into boxes. It places none yet.
     fn new(topics: &'a [Topic], of_topic: fn(&Topic) -> &Vec<Peer>) -> Side<'a> {
         let mut peers: Vec<Vec<Row<'a>>> = Vec::new();
         for (index, topic) in topics.iter().enumerate() {
@@ -199,6 +209,7 @@ impl<'a> Side<'a> {
     /// Adds the boxes whose first topic has this index, at `top` or below.
     fn place(&mut self, topics: &[Topic], index: usize, x: usize, top: usize) {
         for edges in self.peers.iter().filter(|edges| edges[0].topic == index) {
+            // The box has the first tone of any of its rows.
             let tone = edges.iter().map(|row| row.peer.tone).find(|tone| !tone.is_empty()).unwrap_or_default();
             let rows = edges.iter().map(|row| row.text(topics, edges.len() == 1));
             let node = Node::new(x, self.bottom.max(top), Peer { tone, ..edges[0].peer.clone() }, rows.collect());
@@ -210,6 +221,7 @@ impl<'a> Side<'a> {
 
 /// The width of a text in pixels. SVG does not wrap text, and the font is the browser's, so this errs on the wide side.
 fn width(text: &str, font_size: usize) -> usize {
+    // Each character's width is estimated in tenths of the font size.
     let tenths = |character: char| match character {
         ' ' | '.' | ',' | ':' | '·' | '-' | '(' | ')' | '/' | 'i' | 'j' | 'l' | 'f' | 't' | 'r' => 4,
         'm' | 'w' | 'M' | 'W' | '@' | '%' => 10,
@@ -221,6 +233,7 @@ fn width(text: &str, font_size: usize) -> usize {
 }
 
 /// Breaks a text into lines, behind a space or a separator of names where there is one.
+/// The first line has `first_width`, and the others the whole width of a box.
 fn wrapped(text: &str, font_size: usize, first_width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut rest = text;
@@ -234,6 +247,7 @@ fn wrapped(text: &str, font_size: usize, first_width: usize) -> Vec<String> {
             return lines;
         };
         let after_separator = rest[..end].rfind([' ', '-', '.', '_']).map(|at| at + 1);
+        // A separator in the first third would leave the line too short, so the text is then broken at the limit.
         let (line, more) = rest.split_at(after_separator.filter(|at| *at > end / 3).unwrap_or(end));
         lines.push(line.to_owned());
         rest = more;

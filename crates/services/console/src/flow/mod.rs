@@ -2,6 +2,9 @@
 //! sinks and other clusters.
 //!
 //! The brokers rank their clients and groups, so the cost does not depend on the number of topics.
+//!
+//! A *standing query* runs an SQL statement at intervals, and so both reads and writes topics. A *tone* is the CSS
+//! class of a color. Each pair of `rates` is the bytes written and the bytes read per second.
 
 mod dead_letters;
 mod drawing;
@@ -87,9 +90,11 @@ struct Peer {
 }
 
 impl Peer {
+    /// The text below the peer's name: its state, its lag, its rate and its dead letter topic, as far as it has them.
     fn note(&self) -> String {
         let records = self.records_per_second.map(|rate| format!("{} records/s", fmt::compact(rate)));
         let rate = recent::last_seen(self).or(self.bytes_per_second.map(fmt::byte_rate)).or(records);
+        // The lag in time is shown only if it is above zero.
         let lag = self.lag.map(|lag| match lag.ms {
             Some(1..) => format!("lag {} ({})", lag.records_text(), lag.time_text()),
             _ => format!("lag {}", lag.records_text()),
@@ -98,6 +103,8 @@ impl Peer {
         Vec::from_iter([self.state.clone(), lag, rate, dead_letters].into_iter().flatten()).join(" · ")
     }
 
+    /// A client, named by its id or else by its principal. The id of a standing query makes it a query, whatever `kind`
+    /// is.
     fn of_client(kind: &'static str, client_id: &str, principal: &str, link: String) -> Peer {
         let name = if client_id.is_empty() { principal } else { client_id };
         if let Some(query) = client_id.strip_prefix(QUERY_CLIENT) {
@@ -135,6 +142,7 @@ fn demo_link(_name: &str) -> Option<String> {
     None
 }
 
+/// The page of the flow. A first request to the brokers chooses the topics, and a second one finds their peers.
 async fn show(context: Context) -> Outcome {
     let listing = Listing::new(&context, "");
     let ranking = query(Selection { search: listing.search.clone(), limit: RANKED_ROWS, ..Selection::default() });
@@ -146,6 +154,7 @@ async fn show(context: Context) -> Outcome {
     );
     // A user without the permission for mirrors sees the rest.
     let mirrors = mirrors.unwrap_or_default();
+    // The topics of connectors and mirrors are candidates even without traffic.
     let of_connectors = connectors
         .iter()
         .flat_map(|connector| connector.configured.names.iter().map(|topic| (&*connector.name, &**topic)));
@@ -157,8 +166,10 @@ async fn show(context: Context) -> Outcome {
 
     let names: Vec<String> = topics.keys().cloned().collect();
     let details = query(Selection { topics: Some(names.clone()), limit: DETAIL_ROWS, ..Selection::default() });
+    // The uses are what the brokers remember of each topic's recent clients.
     let (reports, uses) = tokio::join!(Reports::read(&context, &details), Uses::with_clients(&context, names));
     reports.report_missing(&context, "clients and groups");
+    // This adds a notice for each broker that is down.
     activity::stopped::note(&admin, "the clients that it has served are unknown").await;
     if uses.hides_clients {
         context.missing("Other users' clients and all clients' rates are hidden without Describe on the cluster.");
@@ -166,6 +177,7 @@ async fn show(context: Context) -> Outcome {
     let rates: Vec<&ClientRate> = reports.iter().flat_map(|report| &report.clients).collect();
     add_clients(&mut topics, &rates, &connectors);
 
+    // The members of the running groups are drawn as their group, and not again as single readers.
     let running = reports.lags().into_iter().filter(|lag| lag.members > 0).take(MAX_DESCRIBED_GROUPS);
     let running = running.map(|lag| lag.group.clone()).collect();
     let (members, ()) = tokio::join!(
@@ -175,6 +187,7 @@ async fn show(context: Context) -> Outcome {
     Recent { uses, members, rates, connectors: &connectors }.add_to(&mut topics);
     dead_letters::add_to(&context, &mut topics).await;
 
+    // A connector without recent traffic is drawn from its configuration. It comes first, so that the limit keeps it.
     for connector in &connectors {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
             let peers = if connector.is_sink() { &mut topic.readers } else { &mut topic.writers };
@@ -197,12 +210,14 @@ async fn show(context: Context) -> Outcome {
             peers.truncate(MAX_PEERS);
         }
     }
+    // The topics without any peer come last.
     topics.shared_sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
     let drawing = Drawing::of(&topics);
     let is_full = topics.len() == MAX_TOPICS;
     context.page("Flow", &Page { topics, is_full, drawing, listing })
 }
 
+/// Asks for both the group lags and the client rates of a selection.
 fn query(selection: Selection) -> ActivityQuery {
     ActivityQuery { lags: Some(selection.clone()), clients: Some(selection), ..ActivityQuery::default() }
 }
@@ -227,6 +242,7 @@ async fn choose_topics(
     let mut seen = BTreeSet::new();
     let wanted = in_turns.filter(|topic| !context.config().is_internal(topic) && seen.insert(*topic)).take(MAX_TOPICS);
 
+    // The first request describes the wanted topics that exist. The number of all matches is not needed.
     let names = Some(wanted.map(Into::into).collect());
     let (mut found, _) = usage::gather(context, DescribeActivityRequest { names, ..Default::default() }).await?;
     if found.len() < MAX_TOPICS {
@@ -264,6 +280,7 @@ fn add_clients(topics: &mut BTreeMap<String, Topic>, clients: &[&ClientRate], co
         } else {
             continue;
         };
+        // Clients with one name share a box, which has the sum of their rates.
         match peers.iter_mut().find(|known| (known.kind, &known.name) == (peer.kind, &peer.name)) {
             Some(known) => *known.bytes_per_second.get_or_insert(0.0) += f64::from(rate),
             None => peers.push(Peer { bytes_per_second: Some(rate.into()), ..peer }),
@@ -271,6 +288,7 @@ fn add_clients(topics: &mut BTreeMap<String, Topic>, clients: &[&ClientRate], co
     }
 }
 
+/// Adds each group as a reader of its topics, with its lag there. A sink's group is drawn as its connector.
 async fn add_groups(
     context: &Context,
     topics: &mut BTreeMap<String, Topic>,
@@ -283,6 +301,7 @@ async fn add_groups(
         let groups = readers.entry(&row.topic).or_default();
         groups.len() <= MAX_PEERS && groups.insert(&row.group)
     });
+    // The ids are sorted, and `positions` has each group's offsets and lags at the index of its id.
     let listed: BTreeMap<&str, Listed<'_>> = rows.iter().map(|row| (&*row.group, Listed::from(*row))).collect();
     let (ids, listed): (Vec<&str>, Vec<Listed<'_>>) = listed.into_iter().unzip();
     let mut positions = lag::of_listed(context, &listed).await;
@@ -306,14 +325,18 @@ async fn add_groups(
     }
 }
 
+/// Adds a mirror of this cluster as the first writer of each topic that it copies.
 fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mirror) {
     for mirrored in &mirror.topics {
         let Some(topic) = topics.get_mut(mirrored.name.as_str()) else { continue };
+        // Only a state other than the normal one is shown.
         let state = Some(mirrored.state.to_string()).filter(|state| State::named(state) != State::Mirroring);
         let mut lag = Lag::default();
+        // A negative lag is unknown.
         lag.records = Some(mirrored.lag_records).filter(|records| *records >= 0);
         lag.lag_records = lag.records;
         lag.ms = Some(mirrored.lag_ms).filter(|ms| *ms >= 0);
+        // While the mirror copies a topic, all of that topic's incoming bytes are the mirror's.
         topic.writers.insert(
             0,
             Peer {

@@ -17,13 +17,16 @@ const SHOWN_FOR_MS: i64 = activity_reports::DAY_MS;
 const IDLE_MS: i64 = 60_000;
 
 pub(super) struct Recent<'a> {
+    /// The clients that have recently used each topic.
     pub(super) uses: Uses,
+    /// The members of the running groups.
     pub(super) members: Members,
     pub(super) rates: Vec<&'a ClientRate>,
     pub(super) connectors: &'a [Connector],
 }
 
 impl Recent<'_> {
+    /// Adds each recent writer, and each recent reader that is not drawn as a group, a connector or a mirror.
     pub(super) fn add_to(&self, topics: &mut BTreeMap<String, Topic>) {
         for (name, usage) in &self.uses.topics {
             let Some(topic) = topics.get_mut(name) else { continue };
@@ -46,12 +49,15 @@ impl Recent<'_> {
             || !self.members.groups_of(topic, reader).is_empty()
     }
 
+    /// The connector of a task's consumer, whose client id is `connector-consumer-NAME-TASK`.
     fn connector_of(&self, reader: &User) -> Option<&Connector> {
         let (name, _task) = reader.client_id.strip_prefix("connector-consumer-")?.rsplit_once('-')?;
         self.connectors.iter().find(|connector| connector.name == name)
     }
 
+    /// The box of a reader without a group, with its bytes read per second.
     /// A source connector reads topics if it is a standing query.
+    /// That is a connector that runs an SQL statement at intervals.
     fn reader(&self, topic: &str, user: &User) -> Peer {
         let identity = [topic, &user.client_id, &user.principal, &user.host];
         let rates =
@@ -64,7 +70,7 @@ impl Recent<'_> {
     /// Clients with one id share a box. An idle one gets a box only while the topic is below its limit of boxes.
     fn add(&self, peers: &mut Vec<Peer>, peer: Peer, at_ms: i64) {
         let age_ms = self.uses.now_ms - at_ms;
-        let has_room = age_ms < IDLE_MS || (age_ms < SHOWN_FOR_MS && peers.len() < MAX_PEERS);
+        let gets_box = age_ms < IDLE_MS || (age_ms < SHOWN_FOR_MS && peers.len() < MAX_PEERS);
 
         match peers.iter_mut().find(|known| (known.kind, &known.name) == (peer.kind, &peer.name)) {
             Some(known) => {
@@ -73,13 +79,14 @@ impl Recent<'_> {
                     *known.bytes_per_second.get_or_insert(0.0) += rate;
                 }
             }
-            None if has_room => peers.push(Peer { seen_ms_ago: Some(age_ms), ..peer }),
+            None if gets_box => peers.push(Peer { seen_ms_ago: Some(age_ms), ..peer }),
             None => {}
         }
     }
 }
 
 /// What a box says in place of a rate.
+/// `None` if the client is active and its rate is known.
 pub(super) fn last_seen(peer: &Peer) -> Option<String> {
     let is_idle = |ms: &i64| *ms >= IDLE_MS || peer.bytes_per_second.is_none();
     peer.seen_ms_ago.filter(is_idle).map(|ms| format!("last seen {} ago", config::units::format_duration(ms)))

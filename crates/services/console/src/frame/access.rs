@@ -18,10 +18,13 @@ const MAX_READS: usize = 1_000;
 struct Reads(Mutex<BTreeMap<(IpAddr, String), i64>>);
 
 pub(super) fn report_login(session: &Session, address: IpAddr) {
+    // The name is empty, because the entry is about the session's own user.
     report(session, address, Change::new(action::LOG_IN, kind::USER, ""));
 }
 
+/// Reports a read of a topic's records, at most once in `READ_INTERVAL_MS` for each address and topic.
 pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_ms: i64) {
+    // The name comes from the request, and an invalid one is no topic that could have been read.
     if types::validate_topic_name(topic).is_err() {
         return;
     }
@@ -38,6 +41,7 @@ pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_m
     }
 }
 
+/// Sends the entry in the background.
 /// No page waits for the history. What it has not accepted goes to the log, and the next read is reported again.
 fn report(session: &Session, address: IpAddr, change: Change) {
     let admin = session.admin.clone();

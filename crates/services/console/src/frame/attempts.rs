@@ -21,6 +21,7 @@ impl Attempts {
     /// Counts an attempt before it is verified, so that parallel ones count too. Returns false at a limit.
     pub(super) fn begin(&self, address: IpAddr, user: &str, now: Duration) -> bool {
         let mut addresses = self.0.lock();
+        // Attempts expire here, and an address without any is forgotten.
         addresses.retain(|_, attempts| {
             attempts.retain(|(time, _)| now < *time + WINDOW);
             !attempts.is_empty()

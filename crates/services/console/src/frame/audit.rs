@@ -38,9 +38,12 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// Collects the fields to log. The result is `interrupted` until `finish` is called.
     pub(super) fn new(visit: &'a Visit, user: &str, form: &Form) -> Entry<'a> {
+        // `key` is logged only where it names a configuration key. Elsewhere it may be a record's key.
         let names = LOGGED_FIELDS.into_iter().chain(visit.link.path().ends_with("/config").then_some("key"));
-        // Check boxes, such as the operations of an ACL.
+        // Check boxes, such as the operations of an ACL, are logged too. The excluded fields may have secrets or
+        // the content of records.
         let checked = form.fields().filter(|(name, value)| {
             *value == "true" && name.len() < MAX_VALUE_BYTES && !["key", "value", "password", "repeat"].contains(name)
         });
@@ -53,6 +56,7 @@ impl<'a> Entry<'a> {
         Entry { visit, user: user.to_owned(), fields: fields.collect(), result: "interrupted".to_owned() }
     }
 
+    /// Records the result, and logs the entry by dropping it. A successful change ends with a redirect.
     pub(super) fn finish(mut self, outcome: &Outcome) {
         let status = outcome.as_ref().map_or_else(|error| error.status, |response| response.status());
         self.result = if status.is_redirection() { "done".to_owned() } else { status.as_u16().to_string() };

@@ -48,6 +48,7 @@ impl Chart {
         Chart { points, ..Chart::new(title, start_ms, 0, unit) }
     }
 
+    /// The horizontal position of a point: by its time if the chart has `points`, and otherwise at even distances.
     fn x(&self, index: usize) -> f64 {
         let Some(((time_ms, _), (end_ms, _))) = self.points.get(index).zip(self.points.last()) else {
             return even_x(index, self.len());
@@ -86,12 +87,15 @@ impl Chart {
     fn range(&self) -> Range<f64> {
         let values = || self.series.iter().flat_map(|series| &series.values);
         let lowest = values().flatten().copied().filter(|value| value.is_finite()).fold(0.0, f64::min);
+        // Only a chart with `points`, which shows a query's result, extends below 0.
         let bottom = if lowest < 0.0 && !self.points.is_empty() { -self.round_up(-lowest) } else { 0.0 };
         bottom..self.round_up(highest(values()))
     }
 
+    /// The top of an axis that reaches `highest`.
     /// A round number in the chart's unit.
     fn round_up(&self, highest: f64) -> f64 {
+        // The unit's formatter shows whether it counts bytes. Those are rounded in multiples of KiB, MiB and so on.
         let is_binary = (self.unit)(1024.0).contains("KiB");
         let unit = if is_binary { 1024f64.powf(highest.log(1024.0).floor().max(0.0)) } else { 1.0 };
         let power = 10f64.powf((highest / unit).log10().floor()) * unit;
@@ -99,6 +103,7 @@ impl Chart {
         steps.into_iter().find(|top| *top >= highest).unwrap_or(10.0 * power)
     }
 
+    /// The labels at the top, in the middle and at the bottom of the vertical axis.
     fn value_labels(&self) -> [String; 3] {
         let Range { start, end } = self.range();
         [end, (start + end) / 2.0, start].map(self.unit)
@@ -109,6 +114,7 @@ impl Chart {
         [0, span / 2, span].map(|offset| self.start_ms + offset)
     }
 
+    /// The paths of a series without its incomplete points, which `incomplete_line` draws in another style.
     fn shape(&self, series: &Series) -> Shape {
         let mut complete = series.values.clone();
         complete[..series.incomplete_points].fill(None);
@@ -119,6 +125,7 @@ impl Chart {
         Shape::of(&series.values[..series.incomplete_points], &|index| self.x(index), self.range()).line
     }
 
+    /// A formatted value, with `≥` if it is incomplete. `None` in a gap.
     fn text(&self, series: &Series, index: usize) -> Option<String> {
         let text = series.values.get(index).copied().flatten().map(self.unit)?;
         Some(if index < series.incomplete_points { format!("≥ {text}") } else { text })
@@ -136,6 +143,7 @@ impl Chart {
             let lines: String = values.map(|(name, value)| format!("\n{name}: {value}")).collect();
             let in_utc = || format!("{} UTC", fmt::time(self.start_ms + self.step_ms * index as i64));
             let time = self.points.get(index).map_or_else(in_utc, |(_, label)| label.clone());
+            // Each column is centered on its point. One without any value gets no tooltip.
             let left = self.x(index) - width / 2.0;
             (!lines.is_empty()).then(|| (format!("{left:.1}"), format!("{width:.1}"), format!("{time}{lines}")))
         };
@@ -179,8 +187,11 @@ struct Shape {
 }
 
 impl Shape {
+    /// `x` gives the position of each index, and `range` is the vertical axis. A missing value interrupts the line.
     fn of(values: &[Option<f64>], x: &dyn Fn(usize) -> f64, range: Range<f64>) -> Shape {
+        // In SVG, y grows downwards. A value below the axis is drawn at its bottom.
         let y = |value: f64| HEIGHT * (1.0 - (value.max(range.start) - range.start) / (range.end - range.start));
+        // The area is filled down to the height of 0, rounded to one decimal like the other coordinates.
         let zero = (y(0.0) * 10.0).round() / 10.0;
         let point = |(index, value): (usize, &Option<f64>)| {
             value.filter(|value| value.is_finite()).map(|value| (x(index), y(value)))

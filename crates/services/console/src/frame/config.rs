@@ -93,9 +93,11 @@ impl ConsoleConfig {
     }
 }
 
+/// The settings, and a warning for each key that has no effect.
 fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {
     let client = client(keys)?;
     let mut http = HttpSettings::from_properties(Service::Console, keys, DEFAULT_LISTENER, &client)?;
+    // No page of another site may call the console, whatever `access.control.allow.origin` says.
     http.server.allowed_origins.clear();
     // A page has a session's token beside text that others choose, and its compressed size would reveal the token.
     http.server.compresses = false;
@@ -130,6 +132,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
     Ok((config, keys.keys().filter_map(|key| warning(key)).collect()))
 }
 
+/// The warning for a key that neither the console nor its client uses.
 fn warning(key: &str) -> Option<String> {
     if KEYS.contains(key) || key.starts_with("listener.name.https.ssl.") {
         None
@@ -146,7 +149,8 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
     // On a SASL listener the principal comes from SASL, so a certificate is no identity there.
     let is_identity = |key: &str| protocol != "SASL_SSL" && (key.starts_with("ssl.key") || key.starts_with("ssl.cert"));
     let passed = keys.iter().filter(|(key, _)| !key.starts_with("sasl.") && !is_identity(key));
-    // The client checks its settings as a whole, and would miss the credentials that each session adds.
+    // The client checks its settings as a whole, and would miss the credentials that each session adds. So they are
+    // parsed without SASL, and the real protocol is set afterwards.
     let without_sasl = protocol.trim_start_matches("SASL_");
     let passed = passed.map(|(key, value)| (key, if key == "security.protocol" { without_sasl } else { value }));
     let mut client = AdminConfig::from_properties(passed).map_err(|error| ConfigError(error.to_string()))?.0.client;
@@ -161,7 +165,9 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
     Ok(client)
 }
 
+/// How users can authenticate, given the protocol and the mechanisms of the brokers' listener.
 fn login(keys: &Properties, http: &HttpSettings) -> Login {
+    // Without SASL, the console has no way to pass a user's identity on to the brokers.
     if matches!(http.cluster().security_protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) {
         return if http.requires_authentication() { Login::Impossible } else { Login::None };
     }
@@ -172,6 +178,7 @@ fn login(keys: &Properties, http: &HttpSettings) -> Login {
     if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) }
 }
 
+/// Normalizes `path.prefix` to a leading slash and no final one. The root is the empty string.
 fn prefix(text: &str) -> Result<String, ConfigError> {
     let segments = text.split('/').filter(|segment| !segment.is_empty());
     match text.chars().all(|char| char.is_ascii_alphanumeric() || "/-_".contains(char)) {
@@ -180,6 +187,7 @@ fn prefix(text: &str) -> Result<String, ConfigError> {
     }
 }
 
+/// The name and the URL of each key of a family such as `connect.NAME.url`.
 fn named_urls(keys: &Properties, family: &str) -> Result<Vec<(String, String)>, ConfigError> {
     let mut urls = Vec::new();
     for (key, name) in keys.keys().filter_map(|key| Some((key, KEYS.row(family).name_in(key)?))) {
@@ -193,6 +201,7 @@ pub(crate) fn list<'a>(keys: &'a Properties, key: &str) -> Vec<&'a str> {
     get(keys, key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
+/// The URL in a key, if that is set. A key of Connect may list several workers, each as a URL or as a host alone.
 fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigError> {
     let Some(text) = get(keys, key) else { return Ok(None) };
     // The value may hold a password, so the errors do not show it.
@@ -209,6 +218,7 @@ fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigErr
     Ok(Some(workers.collect::<Option<Vec<_>>>().ok_or_else(wrong)?.join(",")))
 }
 
+/// An http or https URL without its final slash. `None` if it has credentials (`@`), or is a list.
 fn plain_url(text: &str) -> Option<String> {
     let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
     (is_valid && !text.contains(['@', ','])).then(|| text.trim_end_matches('/').to_owned())
@@ -222,6 +232,7 @@ fn duration(keys: &Properties, key: &str) -> Result<Duration, ConfigError> {
     }
 }
 
+/// A key's trimmed value. An empty one counts as absent.
 pub(super) fn get<'a>(keys: &'a Properties, key: &str) -> Option<&'a str> {
     keys.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }

@@ -33,9 +33,12 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// One request of an authenticated user.
 pub(crate) struct Context {
+    /// The head of the request, and the state that all requests share.
     visit: Visit,
     session: Arc<Session>,
+    /// The client that names the browser's address. Only a request that changes something has one.
     changing_admin: Option<Admin>,
+    /// The parameters of the route's path, with their values.
     names: Vec<(String, String)>,
     body: Body,
     /// What the page lacks. The clients of this request add their failed reads.
@@ -57,7 +60,7 @@ impl Context {
         Context { visit, session, changing_admin: None, names, body, unknowns, appended: Mutex::default() }
     }
 
-    /// The same for a request that changes something.
+    /// Gives a request that changes something its own client, which names the browser's address for the history.
     pub(super) fn for_change(self) -> Context {
         /// The client of the session's last change. Its connections are already authenticated.
         #[derive(Default)]
@@ -65,11 +68,13 @@ impl Context {
 
         let address = self.visit.address;
         let connect = || {
+            // The brokers know the user from the session's credentials, so only the address is passed.
             let caller = Caller { user: String::new(), address: address.to_string() };
             (address, self.session.admin.for_caller(&caller.to_json()))
         };
         let changing = self.of_session::<Changing>();
         let mut kept = changing.0.lock();
+        // The kept client names one address, so it is replaced if the browser has another one.
         kept.take_if(|(earlier, _)| *earlier != address);
 
         let (_, admin) = kept.get_or_insert_with(connect).clone();
@@ -95,6 +100,7 @@ impl Context {
     }
 
     /// The link to this view.
+    /// It lacks `as=json`, because an empty value removes a parameter.
     pub(crate) fn link(&self) -> Link {
         self.visit.link.with("as", "")
     }
@@ -137,6 +143,7 @@ impl Context {
             .connect_clusters
             .iter()
             .map(|(name, _)| (name.clone(), format!("{}{CONNECT_SCOPE}{name}", config.prefix)));
+        // The list is empty without further clusters, because there is nothing to choose then.
         let all = default.chain(named).filter(|_| !config.connect_clusters.is_empty());
         all.map(|(name, root)| (name, format!("{root}/connect"), root == self.visit.root)).collect()
     }
@@ -159,7 +166,7 @@ impl Context {
         access::report_read(&self.session, self.visit.address, topic, self.now_ms());
     }
 
-    /// The same with its own connections, for a slow request that must not delay the others.
+    /// Like `admin`, but with its own connections, for a slow request that must not delay the others.
     pub(crate) fn second_admin(&self) -> Result<Admin, Error> {
         #[derive(Default)]
         struct Second(OnceLock<Admin>);
@@ -193,6 +200,8 @@ impl Context {
     /// The same for every Connect cluster, with the absolute path of its list of connectors.
     pub(crate) fn all_connect_clusters(&self) -> Result<Vec<(String, Connect)>, Error> {
         let config = self.config();
+        // Outside the paths of the further clusters, the request's worker is the default one, which may have been
+        // discovered.
         let discovered = self.visit.connect_url.as_ref().filter(|_| self.visit.root == config.prefix);
         let default = config.connect_url.as_ref().or(discovered).map(|url| (String::new(), url));
         let named = config.connect_clusters.iter().map(|(name, url)| (format!("{CONNECT_SCOPE}{name}"), url));
@@ -238,6 +247,7 @@ impl Context {
 
     /// The sentences of that notice, with one for each failed read that the handler has not named itself.
     fn all_missing(&self) -> Vec<String> {
+        // The empty list excludes no failed read.
         let sentences = self.unknowns.sentences(&[], AdminError::to_string);
         sentences.iter().map(|sentence| capitalized(sentence)).collect()
     }
@@ -296,6 +306,7 @@ impl Context {
         layout::page(&self.visit, Some(&self.session), title, content, &self.all_missing())
     }
 
+    /// Responds with a page's data, the appended sections, and the notice about missing information as `missing`.
     fn json(&self, value: serde_json::Result<Value>) -> Outcome {
         let mut value = value.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
         if let Some(fields) = value.as_object_mut() {

@@ -17,6 +17,7 @@ const MAX_UNVERIFIED: Duration = Duration::from_secs(28);
 /// Returns the reason when the credentials are no longer known to be valid.
 pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
     loop {
+        // A check that reaches no broker decides nothing, and is repeated until `MAX_UNVERIFIED` has passed.
         let verdict = async {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -34,6 +35,7 @@ pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
 }
 
 /// The principal that the brokers derive from a token. Apache Kafka does not report it.
+/// `None` if no broker supports the request. It is an error if none has reported it and one has failed otherwise.
 pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, Error> {
     let admin = Admin::new(AdminConfig::new(client.clone()))?.within(BROKER_TIMEOUT);
     let mut request = DescribeActivityRequest::default();
@@ -51,6 +53,7 @@ pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, E
     failure.map_or(Ok(None), |error| Err(Error::unavailable(format!("No broker has reported the principal: {error}"))))
 }
 
+/// Whether a broker accepts the credentials on a new connection. An error means that none could be asked.
 pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
     let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
     match http_server::access::log_in(&dialer, &client.bootstrap_servers).await {

@@ -39,6 +39,7 @@ impl Error {
     }
 
     /// An error of the cluster, with the status that fits Kafka's code.
+    /// A retriable error, or one without a code, counts as a temporary outage.
     pub(crate) fn of_kafka(code: Option<ErrorCode>, message: impl Into<String>) -> Error {
         use ErrorCode::*;
         let status = match code {

@@ -73,6 +73,8 @@ pub(crate) fn percent(number: impl Number) -> String {
 pub(crate) fn duration(millis: impl Number) -> String {
     show(millis.value(), |millis| {
         let short = |value: f64| three_digits(if value.abs() < 10.0 { value } else { value.round() });
+        // Each limit is half of the smaller unit below 1 min, 1 h or 48 h, so that no rounded value reaches the next
+        // form. `unit` is the smaller unit in milliseconds, and `per_large` is how many of it make the larger one.
         let (unit, per_large, [large_name, small_name]) = match millis.abs() {
             ..1e3 => return short(millis) + " ms",
             ..59.5e3 => return short(millis / 1e3) + " s",
@@ -80,9 +82,9 @@ pub(crate) fn duration(millis: impl Number) -> String {
             ..172_770e3 => (60e3, 60.0, ["h", "min"]),
             _ => (3600e3, 24.0, ["days", "h"]),
         };
-        let small = (millis / unit).round();
-        let large = format!("{} {large_name}", grouped((small / per_large).trunc()));
-        let rest = (small % per_large).abs();
+        let small_units = (millis / unit).round();
+        let large = format!("{} {large_name}", grouped((small_units / per_large).trunc()));
+        let rest = (small_units % per_large).abs();
         if rest == 0.0 { large } else { format!("{large} {rest} {small_name}") }
     })
 }
@@ -100,6 +102,7 @@ pub(crate) fn clock(millis: impl Number) -> String {
 /// Milliseconds since 1970 as `3 min ago`.
 pub(crate) fn ago(millis: impl Number) -> String {
     show(millis.value(), |millis| match runtime::Clock::system().now_ms() as f64 - millis {
+        // A time more than five seconds in the future is shown as a date. A smaller lead counts as now.
         ..-5e3 => time(millis),
         ..1e3 => "just now".to_owned(),
         age @ ..60e3 => format!("{} s ago", (age / 1e3).floor()),
@@ -113,13 +116,16 @@ pub(crate) fn pieces(text: impl AsRef<str>) -> Vec<String> {
     text.as_ref().split('`').map(str::to_owned).collect()
 }
 
+/// Formats a time in UTC. A negative one is unknown.
 fn timestamp(millis: Option<f64>, pattern: &str) -> String {
     let time = millis.filter(|ms| *ms >= 0.0).and_then(|ms| jiff::Timestamp::from_millisecond(ms as i64).ok());
     time.map_or_else(|| UNKNOWN.to_owned(), |time| time.strftime(pattern).to_string())
 }
 
+/// A rounded number with commas between the thousands.
 fn grouped(number: f64) -> String {
     let digits = format!("{:.0}", number.abs());
+    // A negative number that rounds to 0 gets no sign.
     let mut text = String::from(if number <= -0.5 { "-" } else { "" });
     for (index, digit) in digits.chars().enumerate() {
         if index > 0 && (digits.len() - index).is_multiple_of(3) {
@@ -130,8 +136,10 @@ fn grouped(number: f64) -> String {
     text
 }
 
+/// A number in the largest of `units` that it reaches. Each unit is `step` times the previous one.
 fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {
     let mut index = 0;
+    // A number that would be rounded up to `step` takes the next unit too.
     while number.abs() >= step - 0.5 && index + 1 < units.len() {
         number /= step;
         index += 1;
@@ -139,6 +147,7 @@ fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {
     three_digits(number) + units[index]
 }
 
+/// A number with at most three significant digits and no final zeros. From 100 on, it has all its whole digits.
 fn three_digits(number: f64) -> String {
     let text = match number.abs() {
         ..10.0 => format!("{number:.2}"),

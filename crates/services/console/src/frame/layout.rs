@@ -1,4 +1,6 @@
 //! The HTML around a page's content, and error pages.
+//!
+//! A *flash* is a message that one page shows once. A cookie carries it across the redirect after a change.
 
 use askama::Template;
 use axum::http::StatusCode;
@@ -63,6 +65,7 @@ struct ErrorPage<'a> {
 }
 
 /// Wraps rendered content in the layout.
+/// `missing` has the sentences of the notice about information that could not be read.
 pub(super) fn page(
     visit: &Visit,
     session: Option<&Session>,
@@ -70,6 +73,7 @@ pub(super) fn page(
     content: &str,
     missing: &[String],
 ) -> Outcome {
+    // A refresh by the page's script must not use up the message.
     let flash = visit.cookie(FLASH_COOKIE).filter(|_| !visit.is_refresh());
     let layout = Layout {
         head: Head::new(visit, title),
@@ -86,6 +90,7 @@ pub(super) fn page(
     };
     let mut response = Html(layout.render()?).into_response();
     if flash.is_some() {
+        // An empty value removes the cookie.
         visit.set_cookie(&mut response, FLASH_COOKIE, "");
     }
     Ok(response)
@@ -97,12 +102,14 @@ pub(super) fn set_flash(visit: &Visit, response: &mut Response, message: &str) {
     visit.set_cookie(response, FLASH_COOKIE, &URL_SAFE_NO_PAD.encode(message));
 }
 
+/// Renders an error as JSON or as a page, with the error's status.
 pub(super) fn error(visit: &Visit, session: Option<&Session>, error: &Error) -> Response {
     if visit.wants_json() {
         let body = serde_json::json!({"error_code": error.status.as_u16(), "message": error.message});
         return json_response(error.status, &body);
     }
     let (title, hint) = match error.status {
+        // Only Kafka's authorization errors come from ACLs. Others, such as that of read-only mode, need no hint.
         StatusCode::FORBIDDEN if !error.message.contains("AUTHORIZATION_FAILED") => ("Not allowed", ""),
         StatusCode::FORBIDDEN if visit.shared.config.login == Login::None => {
             ("Not allowed", "The console connects as User:ANONYMOUS, and the cluster's ACLs do not allow this.")
@@ -116,6 +123,7 @@ pub(super) fn error(visit: &Visit, session: Option<&Session>, error: &Error) -> 
     let is_temporary = visit.is_get && error.status.is_server_error();
     let can_resend = !visit.is_get && error.status.is_server_error();
     let content = ErrorPage { title, error, hint, is_temporary, can_resend }.to_string();
+    // If even the layout cannot be rendered, the message is sent as plain text.
     let body = page(visit, session, title, &content, &[]).unwrap_or_else(|_| error.message.clone().into_response());
     (error.status, body).into_response()
 }

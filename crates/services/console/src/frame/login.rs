@@ -33,13 +33,16 @@ struct LoginPage {
 
 /// The response to a request without a session.
 pub(super) fn required(visit: &Visit) -> Response {
+    // A script cannot follow a redirect to the login page, and a console without a login has no such page.
     if visit.wants_json() || visit.is_refresh() || visit.shared.config.login == Login::None {
         return layout::error(visit, None, &Error::new(StatusCode::UNAUTHORIZED, "Log in to use the console."));
     }
+    // After the login, the browser returns to the page that it has requested. A POST request cannot be repeated.
     let next = if visit.is_get && visit.link != Link::default() { visit.link.to_string() } else { String::new() };
     visit.redirect(&Link::to("login").with("next", next).to_string())
 }
 
+/// Shows the login page. A console without a login redirects to its first page instead.
 pub(super) fn show(visit: &Visit) -> Outcome {
     match visit.shared.config.login {
         Login::None => Ok(visit.redirect("")),
@@ -47,6 +50,7 @@ pub(super) fn show(visit: &Visit) -> Outcome {
     }
 }
 
+/// Logs in and redirects to `next`, or shows the form again with the error.
 pub(super) async fn submit(visit: &Visit, mut form: Form) -> Outcome {
     let Login::Sasl(mechanisms) = &visit.shared.config.login else { return show(visit) };
     match log_in(visit, mechanisms, &form).await {
@@ -72,6 +76,7 @@ pub(super) fn failed(visit: &Visit, error: Error) -> Outcome {
     render(visit, error.status, form)
 }
 
+/// Ends the session, and removes its cookie.
 pub(super) fn log_out(visit: &Visit, session: Option<&Session>) -> Response {
     session.inspect(|session| session.ended.cancel());
     let mut response = visit.redirect("login");
@@ -79,6 +84,7 @@ pub(super) fn log_out(visit: &Visit, session: Option<&Session>) -> Response {
     response
 }
 
+/// Renders the login page with the inputs that the listener's SASL mechanisms allow.
 fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
     let mechanisms = match &visit.shared.config.login {
         Login::Sasl(mechanisms) => mechanisms.as_slice(),
@@ -94,6 +100,7 @@ fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
     Ok((status, Html(page.render()?)).into_response())
 }
 
+/// Verifies the form's token, or else its user name and password.
 /// Returns the id of the new session.
 async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<String, Error> {
     let shared = &visit.shared;
@@ -102,6 +109,7 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
     let token = form.get("token");
     // SASL/PLAIN separates its fields with NUL.
     let is_malformed = |text: &str, limit| text.is_empty() || text.len() > limit || text.contains('\0');
+    // Malformed input has no candidate, and is rejected like wrong credentials.
     let candidates = match token {
         "" if is_malformed(name, MAX_USER_BYTES) || is_malformed(password, MAX_SECRET_BYTES) => Vec::new(),
         "" => with_password(&shared.config.client, mechanisms, name, password),
@@ -110,6 +118,7 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
     };
     let rejected = || Error::new(StatusCode::UNAUTHORIZED, "The cluster did not accept these credentials.");
     let name = candidates.first().ok_or_else(rejected)?.name.clone();
+    // The attempt counts as failed until `succeed` clears it.
     if !shared.attempts.begin(visit.address, &name, shared.clock.monotonic()) {
         return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
     }
@@ -117,7 +126,9 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
         if let Some(user) = verify(user).await? {
             shared.attempts.succeed(visit.address, &name);
             tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
-            return shared.sessions.open(user, visit.address, None);
+            // Only a single sign-on has a refresh token to renew the session with.
+            let renewal = None;
+            return shared.sessions.open(user, visit.address, renewal);
         }
     }
     tracing::info!(user = ?name, client = %visit.address, "a login to the console failed");
@@ -129,6 +140,7 @@ pub(super) async fn verify(mut user: User) -> Result<Option<User>, Error> {
     if !is_accepted(&user.client).await? {
         return Ok(None);
     }
+    // A password's principal is known from its user name. That of a token must be requested from a broker.
     if user.principal.is_none()
         && let Some(principal) = principal(&user.client).await?
     {
@@ -163,6 +175,7 @@ fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, pa
 }
 
 /// The session ends when the token expires. Its subject is only a label: the broker derives the principal.
+/// `None` if the token is no JWT with an expiry, or has expired.
 pub(super) fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Option<User> {
     let left_ms = u64::try_from(security::jwt::expires_at_ms(token).ok()?.saturating_sub(now_ms)).ok()?;
     let claims = claims(token)?;

@@ -34,9 +34,11 @@ pub(super) struct Visit {
 }
 
 impl Visit {
+    /// `section` is the name of the navigation's entry for the route.
     pub(super) fn new(shared: Arc<Shared>, section: &'static str, parts: &Parts) -> Visit {
         let path = parts.uri.path();
         let config = &shared.config;
+        // A path below a further Connect cluster has that as its root, and uses that cluster's workers.
         let mut scopes = config
             .connect_clusters
             .iter()
@@ -73,6 +75,7 @@ impl Visit {
         self.headers.contains_key("x-refresh")
     }
 
+    /// The value of one of the console's cookies.
     pub(super) fn cookie(&self, name: &str) -> Option<&str> {
         let name = self.cookie_name(name);
         let lines = self.headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
@@ -112,6 +115,7 @@ impl Visit {
     /// The absolute path of such a page.
     pub(super) fn location(&self, link: &str) -> String {
         let link = link.trim_start_matches("./");
+        // A leading slash or a backslash could make a browser leave for another host.
         let is_inside = !link.starts_with('/') && link.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
         format!("{}/{}", self.root, if is_inside { link } else { "" })
     }

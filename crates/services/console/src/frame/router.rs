@@ -19,6 +19,7 @@ use super::session::{Session, Sessions, State};
 use super::{Context, Error, Form, Outcome, assets, audit, fmt, layout, login, oidc, services, url};
 use crate::sections::SECTIONS;
 
+/// The Content-Security-Policy: a page loads and submits only to the console, and cannot be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
 
@@ -121,8 +122,10 @@ enum Target {
     NotFound,
 }
 
+/// Registers all pages below the prefix, and again below the path of each further Connect cluster.
 pub(crate) fn build(shared: &Arc<Shared>) -> Router {
     let prefix = &shared.config.prefix;
+    // `section` is the navigation's current entry. It is empty for a target outside the navigation.
     let handler = |section: &'static str, target: Target| {
         let shared = shared.clone();
         move |request: Request| serve(shared.clone(), section, target.clone(), request)
@@ -130,6 +133,7 @@ pub(crate) fn build(shared: &Arc<Shared>) -> Router {
     let asset = async |Path((version, file)): Path<(String, String)>| assets::serve(&version, &file);
     let mut router =
         Router::new().route(&format!("{prefix}{}", oidc::CALLBACK), get(handler("", Target::SignOnCallback)));
+    // With a prefix, `/` and the bare prefix redirect to the first page.
     if !prefix.is_empty() {
         router = router.route("/", get(handler("", Target::Root))).route(prefix, get(handler("", Target::Root)));
     }
@@ -151,13 +155,16 @@ pub(crate) fn build(shared: &Arc<Shared>) -> Router {
     router.fallback(handler("", Target::NotFound)).method_not_allowed_fallback(handler("", Target::NotFound))
 }
 
+/// Serves any request but one for an asset. It turns errors into responses, and adds the security headers.
 async fn serve(shared: Arc<Shared>, section: &'static str, target: Target, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let visit = Visit::new(shared, section, &parts);
+    // A refresh by the page's script is no activity, so an open page does not keep its session alive.
     let session = visit.cookie(SESSION_COOKIE).and_then(|id| visit.shared.sessions.find(id, !visit.is_refresh()));
     let mut response = match dispatch(&visit, session.clone(), target, parts, body).await {
         Ok(response) => response,
         Err(error) if error.status == StatusCode::UNAUTHORIZED => {
+            // The session is missing, or the cluster has rejected its credentials, so the user must log in again.
             session.inspect(|session| session.ended.cancel());
             login::required(&visit)
         }
@@ -174,6 +181,8 @@ async fn serve(shared: Arc<Shared>, section: &'static str, target: Target, reque
     response
 }
 
+/// Checks the request's origin, session and size, and runs its handler. A change is also logged, or rejected in
+/// read-only mode.
 async fn dispatch(
     visit: &Visit,
     session: Option<Arc<Session>>,
@@ -196,14 +205,16 @@ async fn dispatch(
     let config = &visit.shared.config;
     let session = match config.login {
         Login::None => visit.shared.sessions.anonymous(&config.client)?,
+        // `serve` turns this status into the redirect to the login page, so it needs no message.
         _ => session.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, ""))?,
     };
 
     let names = RawPathParams::from_request_parts(&mut parts, &()).await;
     let names = names.map_err(|_| Error::invalid("A name in the address is not valid UTF-8."))?;
+    // `name_of` removes the `~` that marks names such as `..` in a path.
     let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
 
-    // A form takes up to three bytes for each byte, and has some other fields.
+    // A form takes up to three bytes for each byte, and has some other fields, so four times the limit is allowed.
     let length = visit.header("content-length").parse().unwrap_or(usize::MAX);
     if let Some(limit) = max_upload_bytes.filter(|limit| length > 4 * limit) {
         let message = format!("An upload may have at most {}, and must state its length.", fmt::bytes(limit));
@@ -211,6 +222,7 @@ async fn dispatch(
     }
     let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
 
+    // Without a configured worker, the console uses the one at the default URL if that belongs to this cluster.
     let mut with_connect = visit.clone();
     if visit.connect_url.is_none() {
         with_connect.connect_url = services::discover_connect(&visit.shared, &session).await;
@@ -239,6 +251,7 @@ fn check_source(visit: &Visit) -> Result<(), Error> {
     if visit.shared.config.login == Login::None {
         http_server::check_host(&visit.headers, &visit.shared.config.http.server)?;
     }
+    // `same-site` includes other ports and subdomains. Only a link from there may open a page.
     let is_foreign = matches!(visit.header("sec-fetch-site"), "cross-site" | "same-site");
     let follows_link = visit.is_get && visit.header("sec-fetch-dest") == "document";
     match is_foreign && !follows_link {

@@ -59,6 +59,7 @@ impl Provider {
         url
     }
 
+    /// Exchanges the code of a sign-on for tokens. `verifier` proves that this console has started that sign-on.
     pub(super) async fn exchange_code(&self, code: &str, verifier: &str) -> Result<Tokens, Error> {
         let fields = [
             ("grant_type", "authorization_code"),
@@ -73,6 +74,7 @@ impl Provider {
         send(self.token_request(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])).await
     }
 
+    /// A request to the token endpoint with these fields and the client's credentials. A public client has no secret.
     fn token_request(&self, fields: &[(&str, &str)]) -> RequestBuilder {
         let mut request = self.http.post(self.endpoints.token.clone());
         let mut form = form_urlencoded::Serializer::new(String::new());
@@ -96,6 +98,7 @@ impl Provider {
     }
 }
 
+/// Sends a token request. An outage or an unusable response has the status 503, and a rejection has 403.
 async fn send(request: RequestBuilder) -> Result<Tokens, Error> {
     let mut response = request.send().await.map_err(http_client::Error::from).map_err(unusable)?;
     // An outage is no rejection, whatever its body says.
@@ -120,6 +123,7 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<Tokens, Error> {
     Err(Error::forbidden(format!("The identity provider issued no token: {}{description}{link}.", rejection.error)))
 }
 
+/// PKCE's code challenge for the method `S256`.
 fn challenge(verifier: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()))
 }

@@ -56,6 +56,7 @@ type Discovered = Result<Arc<Provider>, Error>;
 #[derive(Default)]
 struct Discovery(tokio::sync::Mutex<Option<(Discovered, Duration)>>);
 
+/// The identity provider, from a cached discovery. A failure is cached too, for a shorter time.
 async fn provider(visit: &Visit) -> Discovered {
     let shared = &visit.shared;
     let settings = shared.config.oidc.as_ref().ok_or_else(|| Error::not_found("Single sign-on is not configured."))?;
@@ -65,6 +66,7 @@ async fn provider(visit: &Visit) -> Discovered {
         return found.clone();
     }
     let found = Provider::discover(settings).await.map(Arc::new);
+    // Only a change between failure and success is logged.
     match (&found, last.as_ref().is_some_and(|(last, _)| last.is_err())) {
         (Err(error), false) => {
             tracing::warn!(reason = ?error.message, "OIDC discovery fails, so nobody can log in with it")
@@ -80,6 +82,8 @@ async fn provider(visit: &Visit) -> Discovered {
 /// Sends the browser to the provider.
 pub(super) async fn start(visit: &Visit) -> Outcome {
     let provider = provider(visit).await?;
+    // `location` replaces a target outside the console with its first page. Removing the prefix and its slash makes the
+    // path relative again.
     let next =
         visit.location(Some(visit.query("next")).filter(|next| next.len() <= MAX_NEXT_BYTES).unwrap_or_default());
     let next = next[visit.shared.config.prefix.len() + 1..].to_owned();
@@ -95,6 +99,7 @@ pub(super) async fn finish(visit: &Visit) -> Outcome {
     let provider = provider(visit).await?;
     let pending = pending(visit, &provider.settings)?;
     // A visitor chooses the cookie, so its text must not name a user whose failed logins a success would clear.
+    // The login limit counts the attempt under this name. No user name has a NUL.
     let attempt = format!("\0{:.32}", pending.state);
     if !shared.attempts.begin(visit.address, &attempt, shared.clock.monotonic()) {
         return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
@@ -124,6 +129,8 @@ fn cookie(visit: &Visit) -> Option<Pending> {
 /// The sign-on that this browser has started, if the request is the provider's successful response to it.
 fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
     let pending = cookie(visit).filter(|pending| pending.state == visit.query("state"));
+    // The state ties the response to this browser. If the response names an issuer (RFC 9207), that must be the
+    // configured one.
     match (pending.filter(|_| ["", &settings.issuer].contains(&visit.query("iss"))), visit.query("error")) {
         (None, _) => Err(Error::forbidden("This browser did not start this sign-on at this address. Try again.")),
         (Some(pending), "") => Ok(pending),
@@ -131,6 +138,7 @@ fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
     }
 }
 
+/// Gets and validates the tokens, lets the cluster verify the user, and returns the id of the new session.
 async fn open_session(visit: &Visit, provider: Arc<Provider>, pending: &Pending) -> Result<String, Error> {
     let shared = &visit.shared;
     let tokens = provider.exchange_code(visit.query("code"), &pending.verifier).await?;
@@ -148,6 +156,7 @@ pub(super) struct Renewal {
 
 impl Renewal {
     /// Gets a new token after two thirds of the old one's lifetime. It retries during an outage, until it is dropped.
+    /// `None` if the provider or the cluster rejects the renewal.
     pub(super) async fn renew(&mut self, client: &ClientConfig, lifetime: Duration, clock: &Clock) -> Option<User> {
         tokio::time::sleep(lifetime * 2 / 3).await;
         let mut backoff = Backoff::constant(RETRY_INTERVAL);
@@ -168,8 +177,10 @@ impl Renewal {
         }
     }
 
+    /// Refreshes the tokens once, and lets the cluster verify the new one.
     async fn attempt(&mut self, client: &ClientConfig, clock: &Clock) -> Result<User, Error> {
         let tokens = self.provider.refresh(&self.token).await?;
+        // A provider may replace the refresh token, so the new one is kept even if the cluster then fails.
         if let Some(rotated) = &tokens.refresh_token {
             self.token = rotated.clone();
         }

@@ -24,6 +24,7 @@ pub(super) struct Provider {
 }
 
 impl Provider {
+    /// Reads the issuer's discovery document, which names its endpoints and the URL of its keys.
     pub(super) async fn discover(settings: &Settings) -> Result<Provider, Error> {
         let tls = settings
             .issuer
@@ -43,6 +44,7 @@ impl Provider {
                 .ok_or_else(|| unusable(format!("its {name} is not an https URL")))
         };
         let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
+        // Without the list, the specification's default is `client_secret_basic`.
         let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
         let endpoints = Endpoints {
             authorization: endpoint("authorization_endpoint")?,
@@ -65,10 +67,12 @@ impl Provider {
             subject_claim: "sub".to_owned(),
             scope_claim: "scope".to_owned(),
         };
+        // This verifies the signature, the issuer, the audience and the expiry.
         rules
             .judge(token, &keys, now_ms)
             .map_err(|error| Error::forbidden(format!("The ID token is invalid: {error}.")))?;
         let claims = login::claims(token).unwrap_or_default();
+        // The nonce ties the token to this sign-on. `azp` names the client to which it was issued.
         match claims["nonce"] == nonce && claims.get("azp").is_none_or(|party| party == client_id) {
             true => Ok(()),
             false => Err(Error::forbidden("The ID token belongs to another sign-on. Try again.")),
@@ -96,6 +100,7 @@ async fn get(http: &reqwest::Client, url: &str) -> Result<Vec<u8>, http_client::
     http_client::read_body(&mut http.get(url).send().await?.error_for_status()?, MAX_RESPONSE_BYTES).await
 }
 
+/// The error for a provider that is down or misconfigured. Its status is 503, so a renewal retries.
 pub(super) fn unusable(cause: impl Display) -> Error {
     Error::unavailable(format!("Cannot use the identity provider: {cause}."))
 }

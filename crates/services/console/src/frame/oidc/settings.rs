@@ -23,6 +23,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// `None` if no `oidc.` key is set.
     pub(crate) fn read(keys: &Properties) -> Result<Option<Settings>, ConfigError> {
         if KEYS.names().filter(|key| key.starts_with("oidc.")).all(|key| get(keys, key).is_none()) {
             return Ok(None);
@@ -36,12 +37,14 @@ impl Settings {
             invalid("oidc.redirect.url", redirect, &format!("the console's public URL, followed by {CALLBACK}"))
         })?;
         let scopes = get(keys, "oidc.scopes").unwrap_or_default().split([',', ' ']);
+        // The provider has its own trust store, in the keys `oidc.ssl.truststore.*`.
         let trust = keys.iter().filter_map(|(key, value)| Some((key.strip_prefix("oidc.")?.to_owned(), value.clone())));
         Ok(Some(Settings {
             issuer: issuer.to_owned(),
             client_id: required("oidc.client.id")?.to_owned(),
             client_secret: get(keys, "oidc.client.secret").map(str::to_owned),
             redirect,
+            // `openid` is always requested, and must not appear twice.
             scopes: scopes.filter(|scope| !matches!(*scope, "" | "openid")).map(str::to_owned).collect(),
             uses_id_token: match get_or_default(keys, "oidc.token") {
                 "access" => false,
