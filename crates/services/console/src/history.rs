@@ -59,12 +59,14 @@ pub(crate) struct Gaps {
 }
 
 impl Gaps {
+    /// `survey` has the result of one DescribeActivity request to each unfenced broker.
     pub(crate) fn of(survey: &Survey) -> Gaps {
         let ids = survey.cluster.nodes.iter().map(|node| node.node.id);
         let absent = ids.filter(|id| !survey.results.get(id).is_some_and(Result::is_ok)).collect();
         Gaps::new(absent, survey.responses().map(|(id, response)| (id, response.started_at_ms)).collect())
     }
 
+    /// `starts` has the start time of each broker. Only those that started well after the first one leave a gap.
     fn new(absent: Vec<i32>, mut starts: Vec<(i32, i64)>) -> Gaps {
         let first_ms = starts.iter().map(|(_, at_ms)| *at_ms).min().unwrap_or(0);
         starts.retain(|(_, at_ms)| at_ms.saturating_sub(first_ms) > SAME_START_MS);
@@ -72,11 +74,13 @@ impl Gaps {
     }
 
     /// The time until which a value that combines all brokers is incomplete.
+    /// It is `i64::MIN` if nothing is missing, and `i64::MAX` while a broker is absent.
     pub(crate) fn until_ms(&self) -> i64 {
         let last_start_ms = self.restarted.iter().map(|(_, at_ms)| *at_ms).max();
         if self.absent.is_empty() { last_start_ms.unwrap_or(i64::MIN) } else { i64::MAX }
     }
 
+    /// Sentences about the gaps in a graph that begins at `start_ms`. An earlier restart leaves no gap in it.
     fn notes(&self, start_ms: i64) -> Vec<String> {
         let mut notes = Vec::new();
         if !self.absent.is_empty() {
@@ -102,6 +106,7 @@ pub(crate) fn span_ms(context: &Context) -> i64 {
 
 /// Adds a query to a request.
 pub(crate) fn request(mut request: DescribeActivityRequest, query: &ActivityQuery) -> DescribeActivityRequest {
+    // Despite its name, this field carries every kind of query, as JSON.
     request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     request
 }
@@ -114,6 +119,7 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
+    /// Sends the query to every unfenced broker. The result is empty if the brokers cannot be listed.
     pub(crate) async fn read(context: &Context, query: &ActivityQuery) -> Reports {
         let request = request(Default::default(), query);
         let Ok(survey) = Survey::take(context, &request).await else { return Reports::default() };
@@ -155,11 +161,13 @@ impl Reports {
     /// The line of the query's graph with this index. Each broker has a part of a rate, but all of a group's lag.
     pub(crate) fn line(&self, query: &ActivityQuery, index: usize) -> Line {
         let GraphQuery { subject, axis, .. } = &query.graphs[index];
+        // So rates are added up, and a lag that two coordinators report counts once.
         let combine = |a: f32, b: f32| if let Subject::Group(_) = subject { a.max(b) } else { a + b };
         let point = |at: usize| {
             let parts = self.iter().filter_map(|report| *report.lines.get(index)?.get(at)?);
             let values = parts.reduce(|a, b| std::array::from_fn(|column| combine(a[column], b[column])))?;
-            // A lag that lacks an offset would look like a recovery.
+            // A lag that lacks an offset would look like a recovery, so it is left out. The third value of a group is
+            // above 0 while an offset is unknown.
             Some(values).filter(|_| !matches!(subject, Subject::Group(_)) || values[2] == 0.0)
         };
         (0..axis.points).map(point).collect()
@@ -173,6 +181,7 @@ pub(crate) fn first(limit: usize) -> Selection {
 
 /// The graphs of a topic, a group or a source connector.
 pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
+    // A day's graph also requests the last hour, whose finer steps `fit` prefers if the history is no older.
     let axes = [(HOUR_MS, SHORT_STEP_MS), (DAY_MS, LONG_STEP_MS)];
     let graphs = axes.into_iter().filter(|(span, _)| *span <= span_ms(context)).map(|(span, step_ms)| GraphQuery {
         subject: subject.clone(),
@@ -182,9 +191,13 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
     let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
     let reports = Reports::read(context, &query).await;
     reports.report_missing(context, "graphs");
+
     let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));
     let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new(), &reports.gaps) };
+
     let chart = |title, unit| Chart::new(title, axis.start_ms, axis.step_ms, unit);
+    // A point of a topic or a connector has the bytes in, the bytes out and the records in, per second. A point of a
+    // group has the lag in offsets and the offsets finished per second.
     let values = |index: usize| line.iter().map(|values| values.map(|value| f64::from(value[index]))).collect();
     // One broker has all of a group's lag at a time, so what it has lost is a gap in the line already.
     let until_ms = if matches!(subject, Subject::Group(_)) { i64::MIN } else { reports.gaps.until_ms() };
@@ -208,6 +221,8 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
 /// Takes lines with longer and longer axes. Returns the first one that has all values, without its empty start.
 fn fit(lines: Vec<(Axis, Line)>) -> Option<(Axis, Line)> {
     let first_value = |line: &Line| line.iter().position(Option::is_some);
+    // This is the time at which the oldest point with a value ends. An axis that starts earlier covers the whole
+    // history.
     let oldest_ms = lines.iter().filter_map(|(axis, line)| Some(axis.time_ms(first_value(line)? + 1))).min()?;
     let (axis, mut line) = lines.into_iter().find(|(axis, _)| axis.start_ms < oldest_ms)?;
     let skipped = first_value(&line)?.min(line.len().saturating_sub(MIN_POINTS));

@@ -56,6 +56,8 @@ struct Page {
     html: String,
 }
 
+/// Lists the embedded pages. A condition is a named problem that a node reports, and its runbook is the page with the
+/// remedy.
 async fn index(context: Context) -> Outcome {
     let listed = PAGES.iter().map(|(path, markdown)| {
         let names = conditions::table::all().map(|kind| kind.name);
@@ -71,6 +73,7 @@ async fn page(context: Context) -> Outcome {
     context.page(title(markdown), &Page { html: render(path, markdown) })
 }
 
+/// The name of a page in the console's URLs: its file name without `.md`.
 fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path).trim_end_matches(".md")
 }
@@ -87,6 +90,7 @@ pub(crate) fn link(target: &str) -> Option<String> {
 
 /// The target of a link on a page, as a path below `docs`.
 fn resolve(page: &str, target: &str) -> String {
+    // Every page lies directly in one folder of `docs`, so `../` leads to `docs` itself.
     let folder = page.split('/').next().unwrap_or_default();
     match target.strip_prefix("../") {
         Some(from_docs) => from_docs.to_owned(),
@@ -95,9 +99,12 @@ fn resolve(page: &str, target: &str) -> String {
     }
 }
 
+/// Renders the Markdown of the page at `path` as HTML. Headings get anchors, and links to embedded pages lead into the
+/// console.
 fn render(path: &str, markdown: &str) -> String {
     let events: Vec<Event<'_>> = Parser::new_ext(markdown, Options::ENABLE_TABLES).collect();
     let mut shown = Vec::new();
+    // The closing tag that belongs to the open link.
     let mut link_end = "";
     for (index, event) in events.iter().enumerate() {
         let html: CowStr<'_> = match event {
@@ -109,6 +116,7 @@ fn render(path: &str, markdown: &str) -> String {
                 (start, link_end) = match link(&target) {
                     Some(link) => (format!("<a href=\"{}\">", escaped(&link)), "</a>"),
                     None if dest_url.contains("://") => (format!("<a href=\"{}\">", escaped(dest_url)), "</a>"),
+                    // The console lacks that page, so a tooltip names the file instead of a link.
                     None => (format!("<abbr title=\"In the manual: docs/{}\">", escaped(&target)), "</abbr>"),
                 };
                 start.into()
@@ -159,6 +167,7 @@ fn anchor(events: &[Event<'_>]) -> String {
 /// A remedy as HTML. Its commands stand between backticks, and the paths of runbooks become links.
 pub(crate) fn prose(text: &str) -> String {
     let word = |word: &str| {
+        // Punctuation after a path stays outside the link.
         let path = word.trim_end_matches([';', ',', '.']);
         match path.strip_prefix("docs/").and_then(|path| PAGES.iter().find(|(known, _)| *known == path)) {
             Some((known, markdown)) => {
@@ -167,6 +176,7 @@ pub(crate) fn prose(text: &str) -> String {
             None => escaped(word),
         }
     };
+    // The pieces alternate between plain text and commands.
     let pieces = text.split('`').enumerate().map(|(index, piece)| match index % 2 {
         0 => piece.split(' ').map(word).collect::<Vec<_>>().join(" "),
         _ => command(piece),
@@ -175,6 +185,7 @@ pub(crate) fn prose(text: &str) -> String {
 }
 
 /// A browser would otherwise break a line after any hyphen, also inside a flag.
+/// So each word of the command gets a span of its own, which the style sheet keeps on one line.
 fn command(text: &str) -> String {
     let words = text.split(' ').map(|word| format!("<span class=\"word\">{}</span>", escaped(word)));
     format!("<code>{}</code>", words.collect::<Vec<_>>().join(" "))

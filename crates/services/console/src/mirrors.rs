@@ -46,6 +46,7 @@ struct Topic {
     lag_ms: Option<i64>,
 }
 
+/// The CSS class of the state of a mirror or of one of its topics.
 pub(crate) fn tone(state: &str) -> &'static str {
     match State::named(state) {
         State::Active | State::Mirroring => "ok",
@@ -55,11 +56,15 @@ pub(crate) fn tone(state: &str) -> &'static str {
     }
 }
 
+/// Lists the mirrors, which copy topics from another cluster, with one page of their topics.
 async fn list(context: Context) -> Outcome {
     let all = match health::mirrors::describe(&context.admin()).await {
+        // Brokers without the API, such as Apache Kafka's, have no mirrors.
         Err(error) if is_unsupported(&error) => Vec::new(),
         described => described?,
     };
+
+    // Brokers report an unknown value as a negative number.
     let known = |number: i64| Some(number).filter(|number| *number >= 0);
     let mut listing = Listing::new(&context, "name");
     let mut mirrors = Vec::new();
@@ -83,14 +88,19 @@ async fn list(context: Context) -> Outcome {
             lag_ms: known(topic.lag_ms),
         }));
     }
+
+    // Topics with an error come first.
     topics.shared_sort_by_key(|topic| topic.error.is_empty());
     let topics = listing.page_of(topics);
+    // Conditions are the problems that the nodes report, and the default filter selects all. Each mirror's own become
+    // its findings.
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
     let findings = Findings::new(
         &context,
         all.iter().flat_map(|mirror| health::mirrors::findings_with(mirror, &conditions)).collect(),
     );
     let findings = findings.without_dead_links(&context).await;
+    // The page links only to the topics that the user can open.
     let names = topics.iter().map(|topic| topic.name.clone()).collect();
     let pages = Pages::of_topics(&context, names).await;
     context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics, pages })

@@ -20,6 +20,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
+    /// Keeps the topics and groups that the user can describe within `TIMEOUT`.
     pub(crate) async fn find(context: &Context, topics: BTreeSet<String>, groups: BTreeSet<String>) -> Pages {
         let admin = context.admin().within(TIMEOUT);
         let mut pages = Pages::default();
@@ -60,6 +61,7 @@ pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Positi
     let topics = admin.describe_topics(names).await;
 
     let mut absent = BTreeSet::new();
+    // This keeps the positions whose offsets can be checked. It moves those without a partition to `absent`.
     positions.retain(|position| {
         let found = match topics.get(&*position.0.topic) {
             Some(Ok(topic)) => topic.partitions.iter().find(|partition| partition.partition == position.0.partition),

@@ -14,10 +14,12 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
+    /// Sends the request to every unfenced broker. Fails only if the brokers cannot be listed.
     pub(crate) async fn take(context: &Context, request: &DescribeActivityRequest) -> Result<Survey, Error> {
         let admin = context.admin();
-        let cluster = match admin.describe_cluster(true).await {
-            // Apache Kafka before 4.0 does not list fenced brokers.
+        let include_fenced = true;
+        let cluster = match admin.describe_cluster(include_fenced).await {
+            // Apache Kafka before 4.0 does not list fenced brokers, so the request is repeated without them.
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
             described => described?,
         };

@@ -72,6 +72,7 @@ impl Table {
         link(&self.topic)
     }
 
+    /// Adds what the service could not read to the page's notice about missing information.
     fn note_unknowns(&self, context: &Context) {
         let unknowns = context.admin().unknowns();
         for sentence in self.unknown.iter() {
@@ -126,13 +127,15 @@ fn service(context: &Context) -> Result<RestClient, Error> {
     context.tables()?.ok_or_else(|| Error::not_found(hint))
 }
 
+/// Reads a resource of the table service.
 async fn get<T: DeserializeOwned>(service: &RestClient, path: &[&str]) -> Result<T, Error> {
-    // The service then responds with what it has, while a leader or the catalog does not.
+    // With a timeout, the service responds with what it has, even while a leader or the catalog does not respond.
     let query = format!("timeout-ms={}", service.timeout.as_millis());
     serde_json::from_value(service.call(Method::GET, path, &query, None).await?)
         .map_err(|error| Error::of_service(502, format!("The table service's response is invalid: {error}")))
 }
 
+/// The problems that the table service reports, about one topic or about all.
 async fn table_conditions(context: &Context, topic: Option<&str>) -> Vec<conditions::Active> {
     let subject = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
     let mut conditions = health::conditions::read(&context.admin(), &subject).await;
@@ -146,6 +149,7 @@ async fn list(context: Context) -> Outcome {
         Some(service) => get(service, &["tables"]).await?,
         None => Vec::new(),
     };
+
     let mut listing = Listing::new(&context, "topic");
     tables.retain(|table| listing.matches(&table.topic));
     tables.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
@@ -155,6 +159,7 @@ async fn list(context: Context) -> Outcome {
         "lag" => tables.shared_sort_by_key(|table| table.lag),
         _ => {}
     }
+
     let tables = listing.page_of(tables);
     for table in tables.iter() {
         table.note_unknowns(&context);
@@ -163,6 +168,7 @@ async fn list(context: Context) -> Outcome {
     context.page("Tables", &List { is_configured: service.is_some(), findings, listing, tables })
 }
 
+/// The page of the table whose topic is in the request's path.
 async fn load(context: &Context, form: Form) -> Result<Page, Error> {
     let topic = context.name("topic");
     let table: Table = get(&service(context)?, &["tables", topic]).await?;
@@ -171,6 +177,7 @@ async fn load(context: &Context, form: Form) -> Result<Page, Error> {
     // A running table has a cause if it may differ from its topic.
     let can_resume = table.state == "stopped" || (table.state == "running" && table.cause.is_some());
     let findings = Findings::of_conditions(context, conditions).await;
+    // The page links to the topic only if the user can open it.
     let pages = Pages::of_topics(context, [topic.to_owned()].into()).await;
     Ok(Page { table, findings, can_resume, pages, form })
 }
@@ -189,6 +196,7 @@ async fn resume(context: Context) -> Outcome {
 async fn drop_table(context: Context) -> Outcome {
     let topic = context.name("topic");
     let mut form = context.form();
+    // `confirm` checks that the user has typed the topic's name.
     if !form.confirm(topic) {
         let page = load(&context, form).await?;
         return context.rejected(&page.table.table, &page);

@@ -27,6 +27,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(500);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The session's client of the Schema Registry, created on first use. `None` if no registry is configured.
 pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Option<Client>, Error> {
     let Some(url) = &config.registry_url else { return Ok(None) };
     let client = session.registry.get_or_init(|| {
@@ -62,10 +63,13 @@ pub(crate) struct RestClient {
 }
 
 impl RestClient {
+    /// A client of the Connect cluster whose workers have the comma-separated URLs in `url`.
     pub(super) fn at(url: &str, shared: &Shared, session: &Session) -> Result<Connect, Error> {
         RestClient::named("Connect", url, shared, session)
     }
 
+    /// A client of the service at the comma-separated URLs in `url`. All sessions share the HTTP connections and the
+    /// choice of the URL to try first, but each sends its own credentials.
     pub(super) fn named(
         name: &'static str,
         url: &str,
@@ -107,6 +111,8 @@ impl RestClient {
             segments.iter().map(|segment| format!("/{}", http_server::encode_segment(segment))).collect();
         let target = format!("{path}{}{query}", if query.is_empty() { "" } else { "?" });
 
+        // The URLs are tried in turn, starting with the preferred one. Later calls start with the one that has
+        // responded, or after the one that has failed.
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
         for index in (first..self.urls.len()).chain(0..first) {
@@ -119,7 +125,7 @@ impl RestClient {
                 Err(error) => error,
             };
             self.preferred.store((index + 1) % self.urls.len(), Ordering::Relaxed);
-            // A change that has reached a worker may have been applied.
+            // A change that has reached a worker may have been applied, so only one that never connected is repeated.
             let may_repeat = error.is_connect() || method == Method::GET;
             failures.push(format!("{url}: {}", http_client::Error::from(error)));
             if !may_repeat {
@@ -143,6 +149,7 @@ impl RestClient {
         request
     }
 
+    /// Parses a response as JSON. A status other than success becomes an error with the service's own `message`.
     async fn read(&self, url: &str, mut response: reqwest::Response) -> Result<Value, Error> {
         let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES)
             .await
@@ -150,6 +157,7 @@ impl RestClient {
         let status = response.status();
         let value = serde_json::from_slice::<Value>(&bytes);
         let name = capitalized(self.name);
+
         if !status.is_success() {
             let message = value.ok().and_then(|value| value["message"].as_str().map(str::to_owned));
             return Err(Error::of_service(status.as_u16(), message.unwrap_or(format!("{name} returned {status}."))));
@@ -160,6 +168,7 @@ impl RestClient {
         }
     }
 
+    /// The error for a response whose body could not be read. The status 502 is Bad Gateway.
     fn failed(&self, url: &str, error: &http_client::Error) -> Error {
         match error {
             http_client::Error::TooLarge(max) => {
@@ -175,6 +184,7 @@ impl RestClient {
 struct Discovery(Mutex<(Option<Duration>, bool)>);
 
 /// The default URL, if a worker of this cluster responds there.
+/// The result of a search is cached for all sessions.
 pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Option<String> {
     let url = shared.config.default_connect_url.as_ref()?;
     let discovery = shared.state.get::<Discovery>();
@@ -182,26 +192,30 @@ pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Opti
     let (searched_at, mut is_found) = *discovery.0.lock();
     if searched_at.is_none_or(|at| now > at + DISCOVERY_INTERVAL) {
         let search = async {
+            // A worker's root resource names the Kafka cluster that it belongs to.
             let worker = Connect::at(url, shared, session).ok()?.call(Method::GET, &[], "", None).await.ok()?;
-            let cluster = session.admin.describe_cluster(false).await.ok()?;
+            let include_fenced = false;
+            let cluster = session.admin.describe_cluster(include_fenced).await.ok()?;
             Some(worker["kafka_cluster_id"] == cluster.cluster_id.as_str())
         };
-        // A worker that is only slow stays.
+        // After a timeout the previous result stays, so that a worker that is only slow is not forgotten.
         is_found = tokio::time::timeout(DISCOVERY_TIMEOUT, search).await.map_or(is_found, |found| found == Some(true));
         *discovery.0.lock() = (Some(shared.clock.monotonic()), is_found);
     }
     is_found.then(|| url.clone())
 }
 
+/// Builds the HTTP client for all Connect clusters and the table service. It has TLS settings only if a URL needs them.
 fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
-    let further = config.connect_clusters.iter().map(|(_, url)| url);
-    let lists = Vec::from_iter(config.connect_url.iter().chain(further).chain(&config.tables_url));
-    let mut urls = lists.iter().flat_map(|list| list.split(','));
+    let named_cluster_urls = config.connect_clusters.iter().map(|(_, url)| url);
+    let url_lists = Vec::from_iter(config.connect_url.iter().chain(named_cluster_urls).chain(&config.tables_url));
+    let mut urls = url_lists.iter().flat_map(|list| list.split(','));
     let tls = urls
         .any(|url| url.starts_with("https:"))
         .then(|| http_server::peer_tls(&config.trust, http_client::system_roots));
     let mut builder = http_client::Builder::new(tls.transpose().map_err(|error| error.0)?);
-    if lists.iter().any(|list| list.contains(',')) {
+    // A comma means that a service has another URL to try.
+    if url_lists.iter().any(|list| list.contains(',')) {
         builder = builder.connect_timeout(WORKER_CONNECT_TIMEOUT);
     }
     builder.build().map_err(|error| error.to_string())

@@ -53,6 +53,7 @@ pub(super) struct State(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 impl State {
     pub(super) fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let value = self.0.lock().entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default())).clone();
+        // The map is keyed by the value's type, so the downcast cannot fail.
         value.downcast().unwrap_or_default()
     }
 }
@@ -79,12 +80,14 @@ impl Sessions {
     }
 
     /// Starts a session and returns its id.
+    /// `address` is the browser's. With single sign-on, `renewal` gets a new token before the old one expires.
     pub(super) fn open(&self, user: User, address: IpAddr, mut renewal: Option<Renewal>) -> Result<String, Error> {
         let mut session = self.session(user.client.clone(), Some(&user))?;
         let mut table = self.by_id.lock();
-        let own = || table.iter().filter(|(_, other)| other.user == session.user);
-        let oldest = own().min_by_key(|(_, other)| *other.last_used.lock()).map(|(id, _)| id.clone());
-        if own().count() >= MAX_SESSIONS_PER_USER
+
+        let of_user = || table.iter().filter(|(_, other)| other.user == session.user);
+        let oldest = of_user().min_by_key(|(_, other)| *other.last_used.lock()).map(|(id, _)| id.clone());
+        if of_user().count() >= MAX_SESSIONS_PER_USER
             && let Some(evicted) = oldest.and_then(|id| table.remove(&id))
         {
             evicted.ended.cancel();
@@ -97,13 +100,17 @@ impl Sessions {
 
         let id = URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>());
         table.insert(id.clone(), session.clone());
+        // This adds the login to the cluster's history of changes.
         access::report_login(&session, address);
 
+        // A task renews the session's token, and removes the session when it ends.
         let table = self.by_id.clone();
         let key = id.clone();
         let clock = self.clock.clone();
         let idle_timeout = self.idle_timeout;
         tokio::spawn(async move {
+            // `lifetime` is that of the current credentials, and starts again with each new token. `end` limits the
+            // session as a whole.
             let mut lifetime = user.lifetime;
             let end = tokio::time::Instant::now() + MAX_LIFETIME;
             loop {
@@ -112,15 +119,19 @@ impl Sessions {
                     () = session.until_idle(&clock, idle_timeout) => break,
                     () = tokio::time::sleep(lifetime) => break,
                     () = tokio::time::sleep_until(end) => break,
+                    // Brokers keep the connections of a deleted user open, so this authenticates again at intervals.
                     reason = credentials::until_invalid(&session.client) => {
                         tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), reason, "ended a console session");
                         break;
                     }
+                    // Without a `renewal`, or after it has failed, this branch is disabled and the session expires.
                     Some(user) = async { renewal.as_mut()?.renew(&session.client, lifetime, &clock).await } => user,
                 };
+
                 lifetime = user.lifetime;
                 let Some(renewed) = session.renewed(user) else { break };
                 session = Arc::new(renewed);
+                // Later requests must find the session with the new credentials.
                 table.lock().entry(key.clone()).and_modify(|entry| *entry = session.clone());
             }
             session.ended.cancel();
@@ -138,10 +149,12 @@ impl Sessions {
         Some(session)
     }
 
+    /// Ends all sessions.
     pub(crate) fn close(&self) {
         self.closed.cancel();
     }
 
+    /// Creates a session with its own admin client. `user` is `None` for the anonymous session.
     fn session(&self, client: ClientConfig, user: Option<&User>) -> Result<Arc<Session>, Error> {
         Ok(Arc::new(Session {
             user: user.map(|user| user.name.clone()),
@@ -167,8 +180,9 @@ impl Session {
     /// The same session with a new token. `None` if the token has another principal.
     fn renewed(&self, user: User) -> Option<Session> {
         self.user.as_ref().filter(|name| **name == user.name && self.principal == user.principal)?;
-        // Scans and plans in progress have clones of the token.
+        // Scans and plans in progress have clones of the token. Renewing it in place also reaches those.
         self.client.sasl_token.as_ref()?.renew_token(user.client.sasl_token.as_ref()?);
+        // The registry's client holds the old credentials, so it is created again on its next use.
         Some(Session {
             user: Some(user.name),
             principal: user.principal,
@@ -182,6 +196,7 @@ impl Session {
         })
     }
 
+    /// Completes when the session has had no activity for `timeout`. Activity during the sleep moves the deadline.
     async fn until_idle(&self, clock: &Clock, timeout: Duration) {
         loop {
             let deadline = *self.last_used.lock() + timeout;

@@ -8,6 +8,7 @@ use serde::{Serialize, Serializer};
 /// percent-encoded, so these and the empty name get a leading `~`.
 pub(crate) fn segment(name: impl AsRef<str>) -> String {
     let name = name.as_ref();
+    // A name that starts with `~` gets one more, because `name_of` removes the first.
     let is_marked = matches!(name, "" | "." | "..") || name.starts_with('~');
     format!("{}{}", if is_marked { "~" } else { "" }, http_server::encode_segment(name))
 }

@@ -40,15 +40,20 @@ impl Behind {
 }
 
 /// Those with the longest lag in time come first.
+/// Finds the groups in which a record has waited for a minute or longer.
 pub(crate) async fn find(context: &Context) -> Vec<Behind> {
+    // Each coordinator reports up to `MAX_ROWS` rows, those that need attention most first.
     let reports =
         Reports::read(context, &ActivityQuery { lags: Some(history::first(MAX_ROWS)), ..ActivityQuery::default() })
             .await;
 
     let mut candidates = reports.lags();
     let mut seen = BTreeSet::new();
-    // A redrive keeps its progress as the offsets of a group, which no consumer follows.
+    // A redrive, which sends a share group's dead letters back, keeps its progress as the offsets of a group. No
+    // consumer follows those. With an empty id, `progress_group` returns the prefix of all such groups.
     let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));
+    // This keeps the first row of each group with lag. `predates_assignment` marks a group that lacks only records from
+    // before it got their partition, and has no commit there.
     candidates.retain(|candidate| {
         candidate.offsets > 0
             && !candidate.predates_assignment
@@ -67,6 +72,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
         positions
     };
     let Ok(positions) = tokio::time::timeout(context.config().timeout, measure).await else {
+        // `missing` adds a sentence to the page's notice about missing information.
         context.missing("The lag of groups: their coordinators or their partitions' leaders do not respond.");
         return Vec::new();
     };
@@ -74,10 +80,11 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     let mut behind = Vec::new();
     for (candidate, positions) in candidates.iter().zip(positions) {
         let mut lag = Lag::of(&positions);
-        // Without Read on the topic there are no timestamps.
+        // Without Read on the topic there are no timestamps, so the coordinator's own lag in time stands in.
         lag.ms = lag.ms.or(candidate.age_ms.filter(|_| lag.lag_records > Some(0)));
         let unread = positions.iter().filter(|(_, position)| position.lag_records != Some(0));
         let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
+        // `some_of` names the first few, and counts the others.
         let topics = health::finding::some_of(&topics);
         if lag.is_behind() {
             behind.push(Behind { id: candidate.group.clone(), members: candidate.members, topics, lag });

@@ -38,17 +38,20 @@ struct Page {
 }
 
 impl Page {
+    /// Reads the group's newest dead letters, and how far redrives have handled them.
     async fn load(context: &Context, form: Form, count: Option<String>) -> Result<Page, Error> {
         let group = Head::new(&describe(context).await?, "dead-letters");
         let admin = context.admin();
         let topic = redrive::dead_letter_topic(&admin, &group.id).await?;
         let names: BTreeSet<String> = topic.iter().cloned().collect();
+        // The page links to the dead letter topic only if the user can open it.
         let pages = Pages::of_topics(context, names).await;
         let mut page = Page { group, topic, pages, letters: Letters::default(), pending: None, count, form };
         if let Some(topic) = &page.topic {
             let id = &page.group.id;
             let (letters, pending) =
                 tokio::join!(Letters::newest(context, topic, id), redrive::pending(&admin, id, topic));
+            // `partial` turns an error into a notice on the page, which is then shown without that part.
             page.letters = context.partial("The dead letters", letters).unwrap_or_default();
             page.pending = context.partial("The progress of redrives", pending);
         }
@@ -56,10 +59,12 @@ impl Page {
     }
 
     /// The tone and the text of a letter's state.
+    /// The tone is a CSS class. `pending.offsets` are the offsets that no redrive has passed yet, and `pending.handled`
+    /// the letters among them that were sent out of order.
     fn state(&self, partition: &i32, offset: &i64) -> (&'static str, &'static str) {
         match self.pending.iter().flatten().find(|pending| pending.partition.partition == *partition) {
             None => ("", "unknown"),
-            Some(it) if *offset < it.offsets.start || it.handled.contains(offset) => ("ok", "handled"),
+            Some(pending) if *offset < pending.offsets.start || pending.handled.contains(offset) => ("ok", "handled"),
             Some(_) => ("warn", "waiting"),
         }
     }
@@ -91,12 +96,14 @@ pub(super) async fn count(context: Context) -> Outcome {
     context.page(&group.group_id, &Page::load(&context, form, count).await?)
 }
 
+/// Runs a redrive, if the user has confirmed it by typing the group's id.
 pub(super) async fn submit(context: Context) -> Outcome {
     let group = describe(&context).await?;
     let mut form = context.form();
     let options = Options { execute: true, ..options(&group.group_id, &mut form) };
     if form.confirm(&group.group_id) && form.is_valid() {
         let outcome = run(&context, options).await?;
+        // `stops` has the errors at which the redrive ended early in a partition.
         if outcome.stops.is_empty() {
             let link = format!("{}/dead-letters", super::link(&group.group_id));
             return context.redirect(link, &summary(&outcome, "were"));
@@ -106,6 +113,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
     context.rejected(&group.group_id, &Page::load(&context, form, None).await?)
 }
 
+/// Reads the form into the options of a dry run, and records its errors in it. The field `skip` lists dead letters that
+/// are not to be sent.
 fn options(group: &str, form: &mut Form) -> Options {
     let positions = form.get("skip").split([',', ' ']).filter(|part| !part.is_empty()).map(|position| {
         let (partition, offset) = position.split_once(':')?;
@@ -137,6 +146,7 @@ impl Drop for Registration {
     }
 }
 
+/// Runs a redrive with the user's clients. Fails with 409 if the group already has one, or the node has `MAX_RUNNING`.
 async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
     let running = context.shared::<Running>();
     let is_registered = {
@@ -146,7 +156,9 @@ async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
     if !is_registered {
         return Err(Error::new(StatusCode::CONFLICT, "Another redrive is running. Try again when it has finished."));
     }
+    // Dropping the registration removes the group from the set again.
     let registration = Registration(running, options.group.clone());
+
     let admin = context.admin();
     let mut producer = ProducerConfig::new(context.client_config());
     producer.max_request_size = redrive::MAX_RECORD_BYTES;
@@ -154,6 +166,7 @@ async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
     // In a task, so that a browser that leaves does not stop it between a send and the commit of its progress.
     let task = tokio::spawn(async move {
         let _registration = registration;
+        // The callback gets progress reports, which the page does not show.
         redrive::run(&admin, producer, &options, &mut |_| ()).await
     });
     Ok(task.await.map_err(|error| Error::unavailable(format!("The redrive has ended early: {error}")))??)

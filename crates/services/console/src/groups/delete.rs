@@ -21,12 +21,15 @@ struct Page {
 impl Page {
     async fn load(context: &Context, form: Form) -> Result<Page, Error> {
         let group = Head::new(&describe(context).await?, "delete");
+        // The list is empty for a share group, which has start offsets instead of committed ones.
         let ids = Vec::from_iter((!group.is_share()).then(|| group.id.clone()));
         let offsets = context.admin().list_offsets_of_groups(&ids).await.remove(&group.id);
+        // `partial` turns an error into a notice on the page, which is then shown without the offsets.
         let offsets = offsets.and_then(|offsets| context.partial("The committed offsets", offsets)).unwrap_or_default();
         Ok(Page { group, form, offsets_form: Form::default(), committed: offsets.into_keys().collect() })
     }
 
+    /// The options of the form that deletes offsets: each topic's name, and a label with its number of offsets.
     fn topics(&self) -> Vec<(String, String)> {
         let topics = self.committed.chunk_by(|a, b| a.topic == b.topic);
         topics
@@ -46,6 +49,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&page.title(), &page)
 }
 
+/// Deletes the group, if the user has confirmed it by typing its id. `rejected` shows the form again with its errors.
 pub(super) async fn submit(context: Context) -> Outcome {
     let mut page = Page::load(&context, context.form()).await?;
     let id = context.name("group");
@@ -61,6 +65,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
     context.rejected(&page.title(), &page)
 }
 
+/// Deletes the group's committed offsets in one topic, after the same confirmation.
 pub(super) async fn offsets(context: Context) -> Outcome {
     let page = Page::load(&context, Form::default()).await?;
     let mut form = context.form();

@@ -49,11 +49,15 @@ impl PartitionRow {
     }
 }
 
+/// The group's offsets and lag in records, by partition. The list has one entry, because `lag` works on lists of
+/// groups.
 async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positions> {
     let assigned = BTreeMap::from([(group.group_id.as_str(), lag::assignment(group))]);
     lag::in_records(context, &[(group.group_id.as_str(), group.kind == GroupKind::Share)], &assigned).await
 }
 
+/// The group's first tab: its lag in each partition, with its graphs and its findings, which are the problems that the
+/// cluster reports about it.
 pub(super) async fn offsets(context: Context) -> Outcome {
     let group = describe(&context).await?;
     let id = &group.group_id;
@@ -63,6 +67,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         positions.pop().unwrap_or_default()
     };
     let dead_letter_topic = async {
+        // Only a share group can have a dead letter topic.
         (group.kind == GroupKind::Share).then_some(())?;
         redrive::dead_letter_topic(&context.admin(), id).await.ok()?
     };
@@ -74,6 +79,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         Trend::of_groups(&context, vec![id.clone()]),
     );
 
+    // `Listing` has the search, the order and the page of the URL. The positions are in its default order, by topic.
     let mut listing = Listing::new(&context, "topic");
     let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
     match listing.sort.as_str() {
@@ -81,6 +87,8 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         "time" => rows.shared_sort_by_key(|(_, position)| position.lag_ms),
         _ => {}
     }
+
+    // A partition's owner is the member that it is assigned to. Kafka reports a member's host with a leading slash.
     let owners: BTreeMap<&TopicPartition, &GroupMember> = group
         .members
         .iter()
@@ -95,8 +103,11 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         member_count: group.members.iter().filter(|member| member.assignment.contains(partition)).count(),
     };
     let partitions = listing.page_of(rows).into_iter().map(row).collect();
+
     let lag = Lag::of(&positions);
+    // A sum that lacks a partition can fall while the group gets further behind, so its trend shows only if it grows.
     let trend = trends.pop().unwrap_or_default().unless_partial(&lag);
+    // `marked` adds a warning to the page's head if the group keeps rebalancing.
     let head = Head::marked(&context, &group, "offsets").await;
     let page = Offsets {
         group: head,
@@ -138,12 +149,14 @@ struct MemberRow {
     standby_tasks: Vec<String>,
 }
 
+/// The tab with the members, each with the lag of the partitions that are assigned to it.
 pub(super) async fn members(context: Context) -> Outcome {
     let group = describe(&context).await?;
     let mut positions = positions_of(&context, &group).await;
     lag::add_time(&context, &mut positions).await;
     let positions = positions.pop().unwrap_or_default();
     let mut standby_tasks = standby_tasks(&context, &group).await;
+
     let mut listing = Listing::new(&context, "client");
     let matches =
         |member: &&GroupMember| listing.matches(&format!("{} {} {}", member.member_id, member.client_id, member.host));
@@ -171,11 +184,13 @@ pub(super) async fn members(context: Context) -> Outcome {
             assignment,
         }
     };
+
     let members = listing.page_of(members).into_iter().map(row).collect();
     let head = Head::marked(&context, &group, "members").await;
     context.page(&group.group_id, &Members { group: head, members, listing })
 }
 
+/// One line for each topic, such as `orders: 0-3, 7`.
 fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
@@ -190,6 +205,7 @@ async fn standby_tasks(context: &Context, group: &GroupDescription) -> BTreeMap<
         return BTreeMap::new();
     }
     let described = context.admin().describe_streams_groups([&group.group_id]).await.remove(&group.group_id);
+    // `partial` turns an error into a notice on the page.
     let described = described.and_then(|described| context.partial("The standby tasks", described));
     let line = |(subtopology, tasks)| format!("subtopology {subtopology}: {}", selection::ranges(tasks));
     let members = described.into_iter().flat_map(|group| group.members);
@@ -221,6 +237,8 @@ pub(super) async fn rebalances(context: Context) -> Outcome {
     context.page(&group.group_id, &Rebalances { group: head, rebalances })
 }
 
+/// The rebalances that the group's coordinator remembers, from Vltava's own API DescribeActivity. `None` if it has not
+/// reported them.
 async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Option<Vec<Rebalance>> {
     let request = DescribeActivityRequest {
         include_groups: true,
@@ -234,6 +252,8 @@ async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Optio
         context.missing(format!("Broker {coordinator} does not report rebalances. Upgrade it to this Vltava version."));
         return None;
     }
+
+    // The request names one group, so the response has at most one.
     let group = context.partial("The rebalances", response)?.groups.pop()?;
     let rebalances = group.rebalances.into_iter().map(|rebalance| {
         let (client_id, host) = activity::rebalances::client(&rebalance).unzip();

@@ -68,10 +68,13 @@ impl Position {
     }
 
     /// Nothing before this offset can be read any more.
+    /// This lowers the measured lag to the offsets from there on.
     pub(super) fn skip_to(&mut self, offset: i64) {
         self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(offsets_behind(offset, end))));
     }
 
+    /// Stores a measurement, and derives the lag that pages show from it. An empty partition without a commit may have
+    /// no measurement, but its lag is known to be 0.
     fn set_measured(&mut self, measured: Option<health::lag::Lag>) {
         let is_empty = self.uncommitted() == Some(0);
         self.measured = measured;
@@ -108,6 +111,7 @@ pub(crate) struct Lag {
 impl Lag {
     pub(crate) fn of(positions: &Positions) -> Lag {
         let all = || positions.values();
+        // An unknown time makes the maximum an estimate too, because that partition may have waited longer.
         let is_estimate = all().any(|position| {
             position.lag_ms.is_none() || position.measured.is_some_and(|measured| measured.is_estimate)
         });
@@ -119,7 +123,8 @@ impl Lag {
             is_partial: all().any(|position| position.lag.is_none()),
             uncommitted: all().filter_map(Position::uncommitted).fold(0, i64::saturating_add),
             is_upper_bound: all().any(|position| position.is_upper_bound),
-            // The partitions without lag say nothing about those whose timestamps are unknown.
+            // The partitions without lag say nothing about those whose timestamps are unknown, so a maximum of 0 is
+            // then unknown too.
             ms: all().filter_map(|position| position.lag_ms).max().filter(|ms| *ms > 0 || !is_estimate),
             is_estimate,
         }
@@ -138,6 +143,7 @@ impl Lag {
     /// Explains the sign of `records_text`, or says how many of its offsets hold a record.
     pub(crate) fn records_note(&self) -> String {
         match self.records {
+            // `uncounted` offsets are in partitions without a commit and without an owner, and are not part of the sum.
             _ if self.uncounted > 0 => format!("and up to {} without a commit", fmt::count(self.uncounted)),
             _ if self.lacks_a_partition => "a partition is missing".to_owned(),
             _ if self.uncommitted > 0 => format!("of which {} are without a commit", fmt::count(self.uncommitted)),
@@ -171,10 +177,12 @@ pub(crate) struct Listed<'a> {
 
 /// [`in_records`] for such groups.
 pub(crate) async fn of_listed(context: &Context, groups: &[Listed<'_>]) -> Vec<Positions> {
+    // Only groups with members have an assignment, so the others are not described.
     let active: Vec<String> =
         groups.iter().filter(|group| group.has_members).map(|group| group.id.to_owned()).collect();
     let described = context.admin().describe_groups(active).await;
     let errors = described.values().filter_map(|result| result.as_ref().err());
+    // A group that was deleted since it was listed needs no notice.
     report(
         context,
         "The assignments of",
@@ -194,6 +202,7 @@ pub(crate) async fn in_records(
     ids: &[(&str, bool)],
     assigned: &BTreeMap<&str, Vec<TopicPartition>>,
 ) -> Vec<Positions> {
+    // Consumer groups have committed offsets and share groups have start offsets, and each kind has its own API.
     let [consumers, shares]: [Vec<String>; 2] = [false, true].map(|is_share| {
         ids.iter().filter(|(_, is_share_group)| *is_share_group == is_share).map(|(id, _)| (*id).to_owned()).collect()
     });
@@ -207,18 +216,21 @@ pub(crate) async fn in_records(
 
     let positions_of = |&(id, is_share): &(&str, bool)| {
         let assigned = assigned.get(id).into_iter().flatten();
+        // A partition that is assigned to a consumer counts from its log start even without a commit.
         let owned = Position { is_assigned: !is_share, ..Position::default() };
         let mut positions: Positions = assigned.map(|key| (key.clone(), owned)).collect();
         for (partition, offset) in committed.remove(id).and_then(Result::ok).unwrap_or_default() {
             positions.entry(partition).or_default().committed = Some(offset);
         }
         for (partition, offset) in started.remove(id).and_then(Result::ok).unwrap_or_default() {
+            // A partition with an error gets no start offset and no lag. The error was reported above.
             let offset = offset.unwrap_or_default();
             positions.insert(
                 partition,
                 Position { committed: offset.start_offset, lag: offset.lag, is_share: true, ..Position::default() },
             );
         }
+        // The name is empty unless the request's path has a topic.
         positions.retain(|key, _| ["", &*key.topic].contains(&context.name("topic")));
         positions
     };
@@ -226,17 +238,19 @@ pub(crate) async fn in_records(
     let mut groups: Vec<Positions> = ids.iter().map(positions_of).collect();
     add_other_partitions(context, &mut groups).await;
     add_log_offsets(context, &mut groups).await;
+    // Offsets that hold nothing to read, such as transaction markers, are no lag.
     super::markers::subtract(&context.admin(), &mut groups).await;
     groups
 }
 
-/// A member may have left before its first commit in a partition, or the partition may be new.
+/// Adds the remaining partitions of each topic in which a group has a position. A member may have left before its first
+/// commit in a partition, or the partition may be new.
 async fn add_other_partitions(context: &Context, groups: &mut [Positions]) {
     let topics_of =
         |positions: &Positions| BTreeSet::from_iter(positions.keys().map(|partition| partition.topic.to_string()));
     let topics: BTreeSet<String> = groups.iter().flat_map(topics_of).collect();
     let described = context.admin().describe_topics(topics).await;
-    // A sink's configuration may name a topic that does not exist yet.
+    // A sink's configuration may name a topic that does not exist yet. Its partitions stay only with a commit.
     let is_absent =
         |name: &str| described.get(name).is_some_and(|result| result.as_ref().is_err_and(health::snapshot::is_deleted));
     for positions in groups {
@@ -249,6 +263,7 @@ async fn add_other_partitions(context: &Context, groups: &mut [Positions]) {
     }
 }
 
+/// Reads the log start offset and the high watermark of each partition, and computes the lag in records from them.
 async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
     let partitions: BTreeSet<TopicPartition> = groups.iter().flat_map(Positions::keys).cloned().collect();
     let admin = context.admin();
@@ -258,12 +273,14 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
     };
     let (starts, ends) = join(list(OffsetSpec::Earliest), list(OffsetSpec::Latest)).await;
     report(context, "The end offsets of", "partition", ends.values().filter_map(|end| end.as_ref().err()));
+
     for (partition, position) in groups.iter_mut().flatten() {
         position.start = starts.get(partition).and_then(|start| start.as_ref().ok()?.offset);
         position.end = ends.get(partition).and_then(|end| end.as_ref().ok()?.offset);
         if !position.is_share {
             position.lag = position.end.zip(position.committed).map(|(end, committed)| offsets_behind(committed, end));
         }
+        // An empty partition has no lag, even without a commit.
         if position.uncommitted() == Some(0) {
             position.lag = Some(0);
         }
@@ -271,6 +288,8 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         let log = position.start.zip(position.end);
         let measured =
             log.and_then(|(start, end)| health::lag::Lag::new(position.committed, position.is_assigned, start..end));
+        // A share group finishes records out of order, so the lag that its broker reports is an upper limit. A consumer
+        // group has no such limit.
         let unfinished = if position.is_share { position.lag } else { Some(i64::MAX) };
         position.set_measured(measured.zip(unfinished).map(|(lag, records)| lag.at_most(records)));
     }
@@ -284,9 +303,12 @@ pub(crate) async fn add_time(context: &Context, groups: &mut [Positions]) {
             positions.iter_mut().filter_map(|(key, position)| Some((key, position.measured.as_mut()?))).collect(),
         );
     }
+    // `measure` fills in the lags in place. It fails only if the user may not read a topic, and still measures the
+    // others.
     if health::lag::measure(&context.admin(), lags, MAX_SEARCHES, context.now_ms()).await.is_err() {
         context.missing("The lag in time needs the permission Read on the group's topics.");
     }
+    // This copies the new measurements to the fields that pages show.
     for (_, position) in groups.iter_mut().flatten() {
         position.set_measured(position.measured);
     }

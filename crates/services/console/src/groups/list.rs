@@ -72,7 +72,9 @@ impl Row {
 }
 
 /// The parameter `page` is the last id of the previous page.
+/// Shows one page of the groups, in the order of their ids or by lag. The order by lag has a single page.
 pub(crate) async fn show(context: Context) -> Outcome {
+    // The list is also a tab of a topic, and then has only that topic's groups.
     let topic = crate::topics::scope(&context).await?;
     let listing = Listing::new(&context, "id");
     let query = context.form();
@@ -83,6 +85,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let (groups, positions, total) = furthest_behind(&context, &listing.search).await?;
         (groups, positions, total, None)
     } else {
+        // One group more than the page holds shows whether a next page exists.
         let mut found = summaries::page(&context, &listing.search, after, PAGE_SIZE + 1).await?;
         let has_more = found.groups.len() > PAGE_SIZE;
         found.groups.truncate(PAGE_SIZE);
@@ -98,10 +101,12 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let lag = Lag::of(&positions);
         let topics: BTreeSet<&str> = positions.keys().map(|partition| &*partition.topic).collect();
         let topics = topics.into_iter().map(str::to_owned).collect();
+        // The trend of a sum that lacks a partition is shown only if it grows.
         Row { trend: trend.unless_partial(&lag), group, topics, lag }
     };
 
     let groups = groups.into_iter().zip(positions).zip(trends).map(row).collect();
+    // An empty value removes the parameter, which leads to the first page.
     let first = after.map(|_| context.link().with("page", ""));
     context.page("Consumer groups", &Page { topic, groups, total, next, first, listing, is_by_lag })
 }
@@ -117,9 +122,11 @@ async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
 
 /// One page of the groups with the largest lag, their positions, and the number of groups that match the search.
 async fn furthest_behind(context: &Context, search: &str) -> Result<(Vec<Summary>, Vec<Positions>, usize), Error> {
-    let found = summaries::page(context, search, None, MAX_SORTED_GROUPS).await?;
+    let from_first_group = None;
+    let found = summaries::page(context, search, from_first_group, MAX_SORTED_GROUPS).await?;
     if found.total > MAX_SORTED_GROUPS {
         let limit = fmt::count(MAX_SORTED_GROUPS);
+        // `missing` adds a sentence to the page's notice about missing information.
         context.missing(format!("Only the first {limit} groups are sorted by lag. Narrow the search to see others."));
     }
     let positions = positions_of(context, &found.groups).await;

@@ -26,27 +26,35 @@ const MAX_HEADERS: i32 = 1000;
 /// The search in one partition. It only moves forwards.
 #[derive(Default)]
 struct Search {
+    /// The offset from which each group has unread records.
     committed: BTreeSet<i64>,
     /// Every offset from here to `position` has been seen.
     seen_from: i64,
     position: i64,
     end: i64,
+    /// The ranges without a record to read that were found so far, in ascending order.
     gaps: Vec<Range<i64>>,
 }
 
 impl Search {
     /// The first round starts at the slowest group. One round is kept for each of the groups nearest to the end.
+    /// Returns the offset at which this round reads, or `None` if there is nothing to search.
     fn next_offset(&self, round: usize) -> Option<i64> {
+        // Round 1 skips ahead to the third group from the end, and the last round to the last group, unless the search
+        // is already past it.
         let kept = self.committed.iter().nth_back(MAX_ROUNDS - 1 - round).filter(|_| round > 0);
         let offset = self.position.max(kept.copied().unwrap_or(0));
-        // Without any gap so far, the topic probably has no transactions.
+        // Without any gap so far, the topic probably has no transactions, so the search skips to the next group.
         let offset = if self.gaps.is_empty() { *self.committed.range(offset..).next()? } else { offset };
         (offset < self.end).then_some(offset)
     }
 
+    /// Notes the gaps between the records that were fetched from `offset` on. It stops at a record that cannot be
+    /// decoded, or after `budget` bytes.
     fn read(&mut self, offset: i64, mut records: FetchedRecords, mut budget: usize) {
         records.limit_decompression(MAX_BATCH_BYTES);
         records.limit_headers(MAX_HEADERS);
+        // The search has skipped ahead, so the offsets before this one were not all seen.
         if offset != self.position {
             self.seen_from = offset;
             self.position = offset;
@@ -57,9 +65,11 @@ impl Search {
             self.skip_to(record.offset);
             self.position = record.offset.saturating_add(1);
         }
+        // The response may end with markers or aborted records.
         self.skip_to(records.next_offset());
     }
 
+    /// Takes over the gaps that the leader has found in its log from `offset` on. They are complete up to `gaps_end`.
     fn add(&mut self, offset: i64, backlog: Backlog) {
         if offset != self.position {
             self.seen_from = offset;
@@ -68,6 +78,7 @@ impl Search {
         self.position = backlog.gaps_end.max(offset);
     }
 
+    /// Records the offsets from the position up to `offset` as a gap.
     fn skip_to(&mut self, offset: i64) {
         if self.position < offset {
             self.gaps.push(self.position..offset);
@@ -76,6 +87,8 @@ impl Search {
     }
 }
 
+/// Lowers each position's `lag` by its gaps, and sets `is_upper_bound` and `after_gaps`. All groups that read a
+/// partition share one search.
 pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     let mut searches: BTreeMap<TopicPartition, Search> = BTreeMap::new();
     for (partition, position) in groups.iter().flatten() {
@@ -88,13 +101,17 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     for round in 0..MAX_ROUNDS {
         let offsets = searches.iter().filter_map(|(key, search)| Some((key.clone(), search.next_offset(round)?)));
         let mut offsets: Vec<_> = offsets.take(MAX_PARTITIONS).collect();
+        // The partitions share the round's bytes. The division fails if no partition is left to search.
         let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|share| share.min(MAX_PARTITION_BYTES)) else {
             break;
         };
+        // The results come by their index in `offsets`. In descending order, `swap_remove` moves no entry that is still
+        // to be removed.
         for (index, backlog) in brokers::backlogs(admin, &offsets, bytes).await.into_iter().rev() {
             let (partition, offset) = offsets.swap_remove(index);
             searches.entry(partition).and_modify(|search| search.add(offset, backlog));
         }
+        // What remains are the partitions whose leaders have not searched. Their records are fetched instead.
         if offsets.is_empty() {
             continue;
         }
@@ -104,23 +121,26 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             let Some(search) = searches.get_mut(&partition) else { continue };
             match fetched.remove(&partition) {
                 Some(Ok(records)) => search.read(offset, records, MAX_EXPANSION * bytes),
+                // A failed fetch ends the search, and leaves the count an upper bound.
                 _ => (search.seen_from, search.position) = (search.end, search.end),
             }
         }
     }
 
     for (partition, position) in groups.iter_mut().flatten() {
+        // A lag without a search stays an upper bound.
         position.is_upper_bound = position.lag > Some(0);
         let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
-        let empty: i64 =
+        let gap_offsets: i64 =
             search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
+        // This follows the gaps that adjoin the committed offset, up to the first offset that may hold a record.
         position.after_gaps =
             search.gaps.iter().fold(committed, |next, gap| if gap.contains(&next) { gap.end } else { next });
 
         // The gaps may or may not be among the offsets that a share group has finished.
         let offsets = health::lag::offsets_behind(committed, search.end);
-        let is_ambiguous = empty > 0 && position.lag < Some(offsets);
-        match offsets - empty {
+        let is_ambiguous = gap_offsets > 0 && position.lag < Some(offsets);
+        match offsets - gap_offsets {
             ..=0 => {
                 position.lag = Some(0);
                 position.skip_to(search.end);

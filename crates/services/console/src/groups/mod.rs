@@ -98,6 +98,7 @@ struct Head {
 }
 
 impl Head {
+    /// `tab` is the name of the tab that is shown as selected.
     fn new(group: &GroupDescription, tab: &'static str) -> Head {
         Head {
             id: group.group_id.clone(),

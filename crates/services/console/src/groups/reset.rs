@@ -48,6 +48,8 @@ struct Change {
 }
 
 impl Change {
+    /// `planned.wanted` is set if the requested offset lay outside the log, so that the plan has the nearest end
+    /// instead.
     fn new(partition: &TopicPartition, current: Option<i64>, planned: PlannedOffset) -> Change {
         let note = match planned.wanted {
             Some(wanted) if wanted < planned.offset => format!("{} is before the log start", fmt::count(wanted)),
@@ -74,10 +76,12 @@ impl Change {
     }
 
     /// `TOPIC:PARTITION:CURRENT:NEW`. A topic's name has neither a colon nor a space.
+    /// A `CURRENT` of -1 stands for no committed offset.
     fn encode(&self) -> String {
         format!("{}:{}:{}:{}", self.topic, self.partition, self.current.unwrap_or(-1), self.offset)
     }
 
+    /// The reverse of `encode`. `None` if the text is malformed.
     fn decode(text: &str) -> Option<Change> {
         let [topic, partition, current, offset] = text.split(':').collect::<Vec<_>>()[..] else { return None };
         Some(Change {
@@ -115,6 +119,7 @@ impl Page {
         SELECTION_FIELDS.map(|field| (field, self.form.raw(field)))
     }
 
+    /// Renders the page, with the status 422 if its form has errors.
     fn respond(&self, context: &Context) -> Outcome {
         let title = format!("Reset the offsets of {}", self.group.id);
         if self.form.is_valid() { context.page(&title, self) } else { context.rejected(&title, self) }
@@ -123,6 +128,7 @@ impl Page {
     /// Fills in the preview, or adds errors to the form.
     async fn plan(&mut self, context: &Context, committed: &Committed) -> Result<(), Error> {
         let Some(selection) = Selection::read(&mut self.form) else { return Ok(()) };
+        // A doubt is a warning about a valid time that is probably a mistake, such as seconds instead of milliseconds.
         if let OffsetTarget::Timestamp(time_ms) = selection.target {
             self.doubt = health::doubts::time(self.form.get("value"), time_ms, runtime::Clock::system().now_ms());
         }
@@ -133,6 +139,7 @@ impl Page {
                 return Ok(());
             }
         };
+
         let targets = partitions.into_iter().map(|partition| (partition, selection.target)).collect();
         let planned = match self.group.is_share() {
             true => context.admin().plan_share_group_offsets(&self.group.id, targets).await?,
@@ -190,6 +197,7 @@ async fn selected_partitions(
     }
 }
 
+/// Shows the form, and the planned offsets once the user has chosen a target in the field `to`.
 pub(super) async fn preview(context: Context) -> Outcome {
     let (mut page, committed) = Page::load(&context).await?;
     if !page.form.get("to").is_empty() {
@@ -198,6 +206,8 @@ pub(super) async fn preview(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Commits the previewed offsets, if the user has confirmed it by typing the group's id. If the group's offsets have
+/// changed since the preview, it shows a new preview instead.
 pub(super) async fn apply(context: Context) -> Outcome {
     let (mut page, committed) = Page::load(&context).await?;
     page.plan = page.form.get("plan").to_owned();
@@ -222,6 +232,7 @@ pub(super) async fn apply(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Sets the group's committed offsets, or the start offsets of a share group.
 /// The inner error is a message for the form.
 async fn commit(context: &Context, group: &Head, changes: &[Change]) -> Result<Result<(), String>, Error> {
     let outcomes = if group.is_share() {
@@ -235,9 +246,12 @@ async fn commit(context: &Context, group: &Head, changes: &[Change]) -> Result<R
             changes.iter().map(|change| (change.key(), CommittedOffset::new(change.offset))).collect();
         context.admin().alter_group_offsets(&group.id, offsets).await?
     };
+
     let failures: Vec<_> = outcomes.iter().filter_map(|(key, outcome)| Some((key, outcome.as_ref().err()?))).collect();
     let Some(&(partition, error)) = failures.first() else { return Ok(Ok(())) };
+    // The first value is the number of offsets that were reset.
     match (outcomes.len() - failures.len(), error.code()) {
+        // The commit comes from no member, which a coordinator rejects with this code while the group has members.
         (0, Some(ErrorCode::UnknownMemberId)) => Ok(Err(HAS_MEMBERS.to_owned())),
         (0, _) => Err(error.clone().into()),
         (done, _) => Ok(Err(format!("Only {done} of {} offsets were reset. {partition}: {error}", outcomes.len()))),

@@ -44,9 +44,10 @@ impl Selection {
     }
 }
 
+/// The target for a value of the field `to` and the text of the field `value`.
 /// An error has the field and the message.
 fn target(kind: &str, value: &str) -> Result<OffsetTarget, (&'static str, &'static str)> {
-    // The pages print numbers with separators.
+    // The pages print numbers with separators, so a copied offset may contain commas.
     let number = value.replace(',', "").parse::<i64>().ok();
     let (target, message) = match kind {
         "earliest" => return Ok(OffsetTarget::Earliest),
@@ -65,6 +66,7 @@ fn target(kind: &str, value: &str) -> Result<OffsetTarget, (&'static str, &'stat
     target.ok_or(("value", message))
 }
 
+/// Parses a list such as `0, 2, 5-7`. `None` if an item is malformed, or is a range that descends.
 fn parse_ranges(text: &str) -> Option<Vec<RangeInclusive<i32>>> {
     let range = |item: &str| {
         let (first, last) = item.split_once('-').unwrap_or((item, item));

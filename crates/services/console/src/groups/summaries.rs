@@ -39,6 +39,7 @@ pub(super) async fn page(context: &Context, search: &str, after: Option<&str>, l
         Some(found) => found,
         None => all(context, search).await?,
     };
+    // Each broker has returned a page of its own, and ListGroups has not paged at all.
     found.groups.retain(|group| after.is_none_or(|after| group.id.as_str() > after));
     found.groups.truncate(limit);
     Ok(found)
@@ -52,7 +53,9 @@ async fn paged_by_brokers(
     limit: usize,
 ) -> Result<Option<Found>, Error> {
     let admin = context.admin();
-    let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect();
+    let include_fenced = false;
+    let brokers: Vec<i32> =
+        admin.describe_cluster(include_fenced).await?.nodes.iter().map(|node| node.node.id).collect();
     let mut request = DescribeActivityRequest {
         include_groups: true,
         include_rebalances: true,
@@ -61,11 +64,14 @@ async fn paged_by_brokers(
         limit: i32::try_from(limit).unwrap_or(i32::MAX),
         ..DescribeActivityRequest::default()
     };
+    // The name is empty unless the list is a tab of a topic.
     let topic = context.name("topic");
     if !topic.is_empty() {
         request.set_groups_of_topic(topic.to_owned());
     }
+
     let responses = admin.describe_activity(&brokers, &request).await;
+    // A broker of an earlier version ignores the topic. The caller then falls back to ListGroups too.
     let is_unfiltered = responses.values().flatten().any(|response| !response.is_filtered_by_topic());
     if (is_unfiltered && !topic.is_empty())
         || responses
@@ -75,13 +81,16 @@ async fn paged_by_brokers(
         return Ok(None);
     }
 
+    // `Repeats::of` recognizes a group that keeps rebalancing, and guesses the cause.
     let groups = responses.values().flatten().flat_map(|response| &response.groups);
     let mut repeating: BTreeMap<_, _> =
         groups.filter_map(|group| Some((group.group_id.clone(), Repeats::of(group)?))).collect();
+    // If a broker rejects the requests of one of the group's clients, that replaces the guess.
     rebalances::attribute_to_rejections(&admin, repeating.values_mut().collect()).await;
 
     let mut found = Found { groups: Vec::new(), total: 0 };
     for (broker, response) in responses {
+        // `partial` turns a broker's error into a notice on the page.
         let Some(response) = context.partial(&groups_of(broker), response) else { continue };
         if response.is_loading_groups {
             context.missing(format!("Broker {broker} is still loading some of its groups."));
@@ -119,6 +128,7 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
         keeps_rebalancing: None,
     });
     let (mut groups, topic): (Vec<Summary>, _) = (summaries.collect(), context.name("topic"));
+    // ListGroups cannot filter by topic, so the committed offsets show which groups read it.
     if !topic.is_empty() {
         let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
         let offsets = context.admin().list_offsets_of_groups(&ids).await;

@@ -34,6 +34,7 @@ impl Trend {
         let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
         let reports = Reports::read(context, &query).await;
         let trend = |index| {
+            // The first value of a group's point is its lag in offsets. A point without a sample is `None`.
             let values: Vec<_> =
                 reports.line(&query, index).into_iter().map(|point| Some(f64::from(point?[0]))).collect();
             let known = Vec::from_iter(values.iter().flatten().copied());
@@ -43,6 +44,7 @@ impl Trend {
     }
 
     /// A lag that lacks a partition can fall while the group gets further behind.
+    /// So for such a lag, only a growing trend is kept.
     pub(super) fn unless_partial(self, lag: &Lag) -> Trend {
         if lag.lacks_a_partition && self.direction != Some("growing") { Trend::default() } else { self }
     }
@@ -67,6 +69,7 @@ impl Trend {
 
 /// The lag of a healthy group rises and falls with each commit. So it counts as growing only if all newer values are
 /// above all older ones.
+/// `values` are the lags, oldest first. Returns `None` if there are too few.
 fn direction(values: &[f64]) -> Option<&'static str> {
     let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
     let range = |half: &[f64]| half.iter().copied().reduce(f64::min).zip(half.iter().copied().reduce(f64::max));

@@ -39,8 +39,12 @@ struct Node {
     findings: Findings,
 }
 
+/// Runs the full health check, and shows each problem with its effects.
 pub(super) async fn health(context: Context) -> Outcome {
+    // `STYLE` formats the errors and sizes in the findings.
     let (mut findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
+    // These two extend the findings: by a command that drains a broker that is down, and by what the balancer does
+    // about a problem.
     reassignment::placement::offer_drains(&mut findings, &snapshot);
     reassignment::balancer::explain_findings(&context.admin(), &mut findings).await;
     let findings = Findings::by_cause(&context, findings).await;
@@ -50,17 +54,21 @@ pub(super) async fn health(context: Context) -> Outcome {
     context.page("Health check", &Health { checked_at_ms: context.now_ms(), is_healthy, brokers, partitions, findings })
 }
 
+/// Checks for each broker and controller what its stop would break.
 pub(super) async fn safe_to_stop(context: Context) -> Outcome {
     let admin = context.admin();
     let mut page = SafeToStop { checked_at_ms: context.now_ms(), findings: Findings::default(), nodes: Vec::new() };
     match voters::read_or_finding(&admin, STYLE).await? {
+        // The brokers respond, but the controller quorum does not, so no node can be judged.
         Err(finding) => page.findings = Findings::new(&context, vec![finding]),
         Ok(voters) => {
             let snapshot = Snapshot::read(&admin, Parts::default(), STYLE).await?;
             let ids: BTreeSet<i32> =
                 snapshot.brokers.keys().copied().chain(voters.members.iter().map(|member| member.id)).collect();
             let nodes = ids.into_iter().map(|id| {
+                // The severity applies to partitions that need every replica, for which waiting cannot help.
                 let mut findings = health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error);
+                // A node is not safe either if the check could not read the whole cluster.
                 if findings.iter().all(|finding| finding.severity != Severity::Error) {
                     findings.extend(health::unchecked::finding(&admin, id, STYLE));
                 }

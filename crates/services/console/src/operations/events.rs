@@ -36,10 +36,12 @@ struct Row {
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "time");
     let request = DescribeActivityRequest { include_events: true, ..Default::default() };
+    // A survey sends the request to every unfenced broker. `or_fail` fails only if none has responded.
     let survey = Survey::take(&context, &request).await?.or_fail()?;
     // Every broker sees all events of the cluster. The one that started first has seen the most.
     let oldest = survey.responses().min_by_key(|(_, response)| response.started_at_ms);
     let (broker, response) = oldest.ok_or_else(|| Error::unavailable("No broker is active."))?;
+
     let mut rows: Vec<Row> = response.events.iter().map(Row::of).collect();
     rows.retain(|row| {
         listing.matches(&format!("{} {} {} {}", row.label(), row.summary, row.cause, row.partitions.join(" ")))
@@ -64,6 +66,7 @@ impl Row {
         }
     }
 
+    /// The label of the event's kind, and its CSS class.
     fn label_and_tone(&self) -> (&str, &'static str) {
         match self.kind.as_str() {
             "offline" => ("Offline", "bad"),

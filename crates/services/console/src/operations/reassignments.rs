@@ -38,9 +38,11 @@ struct NewReplica {
 
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "partition");
-    let all = context.admin().list_partition_reassignments(None).await?;
+    let all_partitions = None;
+    let all = context.admin().list_partition_reassignments(all_partitions).await?;
     let shown = listing.page_of(all.into_iter().filter(|(key, _)| listing.matches(&key.to_string())).collect());
     let mut reassignments = Vec::new();
+    // The progress comes from the sizes and offsets that each broker reports for its replicas of the page's topics.
     if !shown.is_empty() {
         let names = Some(shown.iter().map(|(key, _)| (&key.topic).into()).collect());
         let request =
@@ -49,20 +51,22 @@ pub(super) async fn list(context: Context) -> Outcome {
         survey.report_missing(&context, "replica sizes");
         reassignments.extend(shown.iter().map(|(key, reassignment)| Row::of(key, reassignment, &survey)));
     }
+    // `Runs` has the state of a plan of replica moves that this console runs.
     context.page("Reassignments", &Reassignments { run: context.shared::<Runs>().status(), listing, reassignments })
 }
 
 impl Row {
+    /// During a reassignment, `replicas` has both the old and the new replicas.
     fn of(key: &TopicPartition, reassignment: &Reassignment, survey: &Survey) -> Row {
         let Reassignment { replicas, adding, removing } = reassignment;
         let without = |ids: &[i32]| replicas.iter().copied().filter(|id| !ids.contains(id)).collect();
         let leader = replicas.iter().filter_map(|id| replica(survey, *id, key)).find(|found| found.is_leader);
         let copies = adding.iter().map(|&broker| {
-            let both = leader.zip(replica(survey, broker, key));
+            let leader_and_copy = leader.zip(replica(survey, broker, key));
             NewReplica {
                 broker,
-                progress: both.map(|(leader, copy)| progress(leader, copy)),
-                records_behind: both.map(|(leader, copy)| records_behind(leader, copy)),
+                progress: leader_and_copy.map(|(leader, copy)| progress(leader, copy)),
+                records_behind: leader_and_copy.map(|(leader, copy)| records_behind(leader, copy)),
             }
         });
         Row {
@@ -76,6 +80,7 @@ impl Row {
     }
 }
 
+/// A broker's report about its replica of a partition. `None` if it has not responded, or has no such replica.
 fn replica<'a>(survey: &'a Survey, broker: i32, key: &TopicPartition) -> Option<&'a Replica> {
     let topics = &survey.results.get(&broker)?.as_ref().ok()?.topics;
     topics
@@ -86,6 +91,7 @@ fn replica<'a>(survey: &'a Survey, broker: i32, key: &TopicPartition) -> Option<
         .find(|replica| replica.partition == key.partition)
 }
 
+/// The committed records that a copy lacks. It does not need those before the leader's log start offset.
 fn records_behind(leader: &Replica, copy: &Replica) -> i64 {
     (leader.high_watermark - copy.log_end_offset.max(leader.log_start_offset)).max(0)
 }
@@ -94,6 +100,7 @@ fn records_behind(leader: &Replica, copy: &Replica) -> i64 {
 fn progress(leader: &Replica, copy: &Replica) -> f64 {
     match records_behind(leader, copy) {
         0 => 1.0,
+        // An incomplete copy never shows as 100 %.
         _ => (copy.size_bytes as f64 / leader.size_bytes.max(1) as f64).min(0.99),
     }
 }

@@ -31,6 +31,7 @@ struct Transactions {
 }
 
 impl Transactions {
+    /// Whether the user has entered another number of minutes than the default, valid or not.
     fn has_own_threshold(&self) -> bool {
         self.minutes != DEFAULT_MINUTES || !self.form.is_valid()
     }
@@ -59,6 +60,7 @@ struct Open {
 }
 
 pub(super) async fn list(context: Context) -> Outcome {
+    // `or` gives the field a value unless the request has one.
     let mut form = context.form().or("minutes", DEFAULT_MINUTES);
     let minutes = form.number("minutes").unwrap_or(DEFAULT_MINUTES);
     let mut listing = Listing::new(&context, "id");
@@ -68,10 +70,14 @@ pub(super) async fn list(context: Context) -> Outcome {
 }
 
 /// Only partitions that their leaders report as blocked are searched, so the others cost nothing.
+/// Returns the number of blocked partitions, and the hanging transactions whose producers have not written for
+/// `minutes`. Those are `None` if the search has failed.
 async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<Vec<Hanging>>), Error> {
     let request = DescribeActivityRequest { include_open_transactions: true, ..Default::default() };
+    // This queries every broker, and fails only if none responds.
     let survey = Survey::require(context, &request, "transactions").await?;
     let mut blocked: Vec<&Blocked> = survey.responses().flat_map(|(_, response)| &response.open_transactions).collect();
+    // The key is the negated number of blocked records, so the worst partitions come first.
     blocked.shared_sort_by_key(|partition| partition.last_stable_offset - partition.high_watermark);
     if blocked.len() > MAX_SEARCHED_PARTITIONS {
         let searched = fmt::plural(MAX_SEARCHED_PARTITIONS, "partition");
@@ -82,6 +88,7 @@ async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<
     let keys: Vec<TopicPartition> =
         blocked.iter().take(MAX_SEARCHED_PARTITIONS).map(|partition| key(partition)).collect();
     let found = context.admin().find_hanging_transactions(keys, context.now_ms(), i64::from(minutes) * 60_000).await;
+    // `partial` turns an error into a notice on the page. `failed` has the partitions that could not be queried.
     let Some((found, failed)) = context.partial("Hanging transactions", found) else {
         return Ok((blocked.len(), None));
     };
@@ -106,9 +113,11 @@ async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<
         })
     });
     let rows: Vec<Hanging> = rows.collect();
+    // If nothing was found while a partition has failed, an empty list would wrongly say that nothing hangs.
     Ok((blocked.len(), (!rows.is_empty() || failed.is_empty()).then_some(rows)))
 }
 
+/// One page of the transactions that their coordinators have open. Only those on the page are described.
 async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>, Error> {
     let admin = context.admin();
     let states = OPEN_STATES.map(str::to_owned).into();
@@ -116,11 +125,13 @@ async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>
     for (broker, error) in &listed.failed {
         context.missing(format!("The transactions that broker {broker} coordinates: {error}"));
     }
+
     listed.found.retain(|transaction| listing.matches(&transaction.transactional_id));
     listed.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let shown = listing.page_of(listed.found);
     let ids: Vec<String> = shown.iter().map(|transaction| transaction.transactional_id.clone()).collect();
     let mut described = admin.describe_transactions(ids).await;
+
     let rows = shown.into_iter().filter_map(|transaction| {
         let details = match described.remove(&transaction.transactional_id)? {
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => return None,

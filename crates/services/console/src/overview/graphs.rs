@@ -38,6 +38,7 @@ impl Graphs {
     }
 
     /// The graphs of one broker, or of all. `None` if none of them has responded.
+    /// `survey` has each broker's response to `request`.
     pub(crate) fn of(context: &Context, survey: &Survey, broker: Option<i32>) -> Option<Graphs> {
         let responses = || survey.responses().filter(|(id, _)| broker.is_none_or(|broker| broker == *id));
         let (_, newest) = responses().max_by_key(|(_, response)| response.now_at_ms)?;
@@ -45,6 +46,7 @@ impl Graphs {
 
         let now_ms = newest.now_at_ms;
         let interval_ms = newest.sample_interval_ms.into();
+        // The current values come from a short axis, whose points do not average over a long time.
         let recent = History::new(brokers.clone(), now_ms, interval_ms, MIN_SPAN_MS);
         let history = History::new(brokers, now_ms, interval_ms, history::span_ms(context));
         let bytes_in = history.sum(|sample| sample.bytes_in_per_sec);
@@ -54,7 +56,10 @@ impl Graphs {
         let latest = |value| recent.sum(value).into_iter().rev().flatten().next();
         let latency = if broker.is_some() { "Latency" } else { "Latency of the slowest broker" };
         let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
+        // Percentiles cannot be added up, so these lines have the maximum of the brokers, in milliseconds.
         let millis = |micros: fn(&Sample) -> i64| history.combine(|sample| micros(sample) as f64 / 1e3, f64::max);
+        // A broker that is down or has restarted lacks samples. Until `until_ms`, the combined lines are drawn as
+        // incomplete.
         let gaps = if broker.is_some() { Gaps::default() } else { Gaps::of(survey) };
         let until_ms = gaps.until_ms();
 
@@ -95,6 +100,8 @@ struct History<'a> {
 }
 
 impl<'a> History<'a> {
+    /// Chooses an axis that ends now and reaches back to the oldest sample, by at most `max_span_ms`. `interval_ms` is
+    /// the time between two samples.
     fn new(brokers: Vec<(i32, &'a [Sample])>, now_ms: i64, interval_ms: i64, max_span_ms: i64) -> History<'a> {
         let interval_ms = interval_ms.max(1_000);
         let oldest_ms = brokers.iter().filter_map(|(_, samples)| samples.first()).map(|sample| sample.at_ms).min();
@@ -102,9 +109,11 @@ impl<'a> History<'a> {
         let span_ms = age_ms.clamp(MIN_SPAN_MS, max_span_ms);
         // Samples that are older than an hour are further apart.
         let unit_ms = if span_ms > HOUR_MS { LONG_STEP_MS } else { interval_ms };
+        // The step is the smallest multiple of the unit with which the span takes at most `MAX_POINTS` steps.
         let step_ms = ((span_ms - 1) / (MAX_POINTS * unit_ms) + 1) * unit_ms;
         // Brokers that have just started have only one sample, which must not be omitted.
         let complete_ms = if age_ms < interval_ms { now_ms } else { now_ms - SAMPLING_DELAY_MS };
+        // The axis ends with the last interval whose samples are complete, and starts at a multiple of the step.
         let end_ms = (complete_ms / interval_ms + 1) * interval_ms;
         History { brokers, start_ms: (now_ms - span_ms) / step_ms * step_ms, step_ms, end_ms }
     }
@@ -126,6 +135,7 @@ impl<'a> History<'a> {
         sums.into_iter().map(|(sum, count)| (count > 0.0).then(|| sum / count)).collect()
     }
 
+    /// One line for all brokers. At each point, `combine` merges the values of those that have one.
     fn combine(&self, value: impl Fn(&Sample) -> f64, combine: fn(f64, f64) -> f64) -> Line {
         let lines: Vec<Line> = self.brokers.iter().map(|(_, samples)| self.line(samples, &value)).collect();
         (0..self.points()).map(|index| lines.iter().filter_map(|line| line[index]).reduce(combine)).collect()
@@ -135,6 +145,7 @@ impl<'a> History<'a> {
         self.combine(value, |a, b| a + b)
     }
 
+    /// Adds a line for each broker, or only their `sum` if the chart has too few colors.
     fn add_disk_lines(&self, chart: Chart, sum: Line, incomplete_until_ms: i64) -> Chart {
         if self.brokers.len() > MAX_LINES {
             return chart.series("All brokers", sum).incomplete_until(incomplete_until_ms);

@@ -38,6 +38,7 @@ struct Overview {
 }
 
 async fn overview(context: Context) -> Outcome {
+    // One request to each broker covers its status, its unhealthy topics, its conditions and alerts, and its samples.
     let request = health::alerts::request(DescribeActivityRequest {
         include_status: true,
         include_topics: true,
@@ -46,7 +47,8 @@ async fn overview(context: Context) -> Outcome {
         ..Default::default()
     });
     let request = Graphs::request(&context, request);
-    // Without a quorum, a broker holds DescribeQuorum and all later requests of its connection.
+    // Without a quorum, a broker holds DescribeQuorum and all later requests of its connection. So that request uses
+    // a client with its own connections.
     let admin = context.second_admin()?;
     let (survey, quorum, connectors, groups_behind) = tokio::join!(
         Survey::take(&context, &request),
@@ -54,10 +56,13 @@ async fn overview(context: Context) -> Outcome {
         crate::connect::failures(&context),
         behind::find(&context),
     );
+
     let survey = survey?;
+    // If no broker has responded, the verdict says so instead of a notice for each.
     if survey.total_failure().is_none() {
         survey.report_missing(&context, "rates and disks");
     }
+    // Every broker knows the numbers of partitions and topics, so any one that has responded will do.
     let status = survey.responses().next().map(|(_, response)| &response.status);
     let responder = survey.responses().next().map(|(id, _)| id);
     let nodes = nodes::list(&survey, quorum.as_ref().ok());

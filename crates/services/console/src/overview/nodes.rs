@@ -73,6 +73,7 @@ impl Node {
         if self.disk_used.is_some_and(|used| used > FULL_DISK) { "warn" } else { "info" }
     }
 
+    /// Fills in what a broker has reported about itself.
     fn add_status(&mut self, response: &DescribeActivityResponse) {
         let status = &response.status;
         let disks = status.log_dirs.iter().filter(|dir| dir.total_bytes > 0);
@@ -85,6 +86,7 @@ impl Node {
     }
 }
 
+/// The brokers and the voters of the quorum, by id. `survey` has each unfenced broker's response to DescribeActivity.
 pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
     for broker in survey.cluster.nodes.iter().map(|node| &node.node) {
@@ -94,8 +96,10 @@ pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<N
         let mut node = Node { id, is_broker: true, state: "Running", address, rack, ..Node::default() };
         match survey.results.get(&id) {
             Some(Ok(response)) => node.add_status(response),
+            // A broker that rejects the request, or does not support it, is running.
             Some(Err(error)) if is_rejection(error) => {}
             Some(Err(_)) => node.state = "Unreachable",
+            // A fenced broker got no request.
             None => node.state = "Down",
         }
         nodes.insert(id, node);
@@ -106,6 +110,7 @@ pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<N
     nodes.into_values().collect()
 }
 
+/// Adds the controllers that are not brokers, marks the voters, and sets each node's lag in the metadata log.
 fn add_quorum(nodes: &mut BTreeMap<i32, Node>, quorum: &QuorumDescription) {
     for voter in Voters::of(quorum).members {
         let listener = quorum.nodes.iter().find(|node| node.id == voter.id).and_then(|node| node.listeners.first());

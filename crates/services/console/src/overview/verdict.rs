@@ -35,6 +35,8 @@ pub(super) struct Verdict {
     pub(super) findings: Findings,
 }
 
+/// Chooses the headline, and lists the findings. `survey` has the brokers' responses, `connectors` the failed
+/// connectors, and `groups` the groups that are behind.
 pub(super) async fn examine(
     context: &Context,
     survey: &Survey,
@@ -45,35 +47,43 @@ pub(super) async fn examine(
     let rejection = survey.total_failure().filter(|error| is_rejection(error));
     let (mut found, stopped_writes) = match rejection {
         None => examine_cluster(context, survey, quorum).await,
+        // The brokers have rejected the survey or do not support it. What remains are the conditions, which are the
+        // problems that nodes report, as far as the user may see them.
         Some(_) => {
             let visible = health::conditions::read_all(&context.admin(), &Default::default()).await;
             (visible.map(|(listing, _)| health::conditions::findings(listing)).unwrap_or_default(), None)
         }
     };
 
+    // A worker may already have reported its failed connector as a condition.
     found.extend(Failure::not_among(&connectors, &found));
     let mut findings = Findings::by_cause(context, found).await;
+    // The link to a connector must name the Connect cluster that runs it.
     for link in findings.rows.iter_mut().flat_map(|row| &mut row.subjects) {
         Failure::relink(&connectors, link);
     }
 
     let mut tone = findings.tone();
     let mut details = Vec::new();
+    // A problem is a finding that no other explains. Its effects are the findings that follow from it.
     let problems = findings.problems();
-    let effects = problems.first().map_or(0, |(_, effects)| effects.len());
-    // The group of a failed sink is behind because of that failure.
-    let count = problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
+    let effect_count = problems.first().map_or(0, |(_, effects)| effects.len());
+    // The group of a failed sink is behind because of that failure, so it is no further problem.
+    let problem_count =
+        problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
+    // What clients notice of the worst problem is told only if that problem becomes the headline.
     let shows_problem = |worst: &&Row| stopped_writes.is_none() && (worst.is_error || groups.is_empty());
     details.extend(findings.rows.first().filter(shows_problem).and_then(|worst| worst.clients_sentence.clone()));
 
+    // The headline is the first of these that applies: stopped writes, an error, a group that is behind, and a warning.
     let sentence = match (stopped_writes, findings.rows.first(), groups) {
         (Some((sentence, detail)), ..) => {
             tone = "bad";
             details.push(detail);
             sentence
         }
-        (None, Some(worst), _) if effects > 0 && (worst.is_error || groups.is_empty()) => {
-            details.push(format!("It has {}.", fmt::plural(effects, "effect")));
+        (None, Some(worst), _) if effect_count > 0 && (worst.is_error || groups.is_empty()) => {
+            details.push(format!("It has {}.", fmt::plural(effect_count, "effect")));
             format!("{}.", worst.problem)
         }
         (None, Some(worst), _) if worst.is_error || groups.is_empty() => {
@@ -100,28 +110,33 @@ pub(super) async fn examine(
         }
     };
 
-    if count > 1 {
-        details.push(format!("{} are listed below.", fmt::plural(count, "problem")));
+    if problem_count > 1 {
+        details.push(format!("{} are listed below.", fmt::plural(problem_count, "problem")));
     }
     details.extend(rejection.map(|error| if is_unsupported(error) { NOT_VLTAVA } else { NOT_ALLOWED }.to_owned()));
     Verdict { tone, sentence, detail: details.join(" "), findings }
 }
 
 /// The findings, and a sentence with its detail if writes fail.
+/// It builds the health check's snapshot of the cluster from the survey, and runs the checks on it.
 async fn examine_cluster(
     context: &Context,
     survey: &Survey,
     quorum: Result<&QuorumDescription, &AdminError>,
 ) -> (Vec<Finding>, Option<(String, String)>) {
+    // An unfit node runs, but has a fault such as a hung or full disk.
     let unfit = health::fitness::unfit(survey.responses());
     let cluster_id = survey.cluster.cluster_id.clone();
     let voters = quorum.ok().map(Voters::of);
+    // Remedies name the brokers' configuration files, and what can be freed on their disks.
     let files = health::conditions::files(survey.responses());
     let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, files, ..Snapshot::default() };
     snapshot.disks = health::conditions::disks(survey.responses());
+
     let down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     let mut found = match quorum {
         Ok(_) => checks::quorum_findings(&snapshot),
+        // Such an error, for example a missing permission, says nothing about the controllers.
         Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => vec![no_quorum(error, STYLE)],
         Err(error) if down.is_empty() => vec![no_quorum(error, STYLE).cause("no controller responds as the leader")],
         Err(error) => {
@@ -130,17 +145,22 @@ async fn examine_cluster(
         }
     };
     found.extend(health::alerts::findings(survey.responses()));
+
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
     if let Some((id, report)) = survey.responses().max_by_key(|(_, response)| response.topic_count) {
+        // Only unfenced brokers are surveyed. The metadata still shows the partitions of an unreachable one as healthy,
+        // so some of the other topics are read too.
         let has_unreachable = down.iter().any(|id| survey.results.contains_key(id));
-        let others = if has_unreachable {
+        let healthy_topics = if has_unreachable {
             crate::topics::first_names(context, id, MAX_EXAMINED_TOPICS).await
         } else {
             Vec::new()
         };
-        found.extend(add_topics(context, &mut snapshot, report, others, quorum.is_ok()).await);
+        found.extend(add_topics(context, &mut snapshot, report, healthy_topics, quorum.is_ok()).await);
     }
+
     let findings = checks::faults(&snapshot, STYLE).into_iter().chain(found).collect();
+    // This is the number of partitions in the whole cluster, of which the snapshot has only a part.
     let total =
         survey.responses().map(|(_, response)| usize::try_from(response.status.partition_count).unwrap_or(0)).max();
     let stopped = stopped_writes(&snapshot, total.unwrap_or(0), |topic| context.config().is_internal(topic));
@@ -149,12 +169,13 @@ async fn examine_cluster(
 
 /// The headline and its detail if writes fail in some of the cluster's `total` partitions.
 fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) -> bool) -> Option<(String, String)> {
-    // Such leaders keep their ISRs, so the partitions look healthy.
+    // Leaders with a full disk keep their ISRs, so the partitions look healthy.
     let is_full = |id: &i32| {
         let mut problems = snapshot.unfit.get(id).into_iter().flatten();
         problems.any(|problem| problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed)
     };
     let alive = snapshot.alive();
+    // With a second log directory, a broker may still accept writes there.
     if !alive.is_empty() && alive.iter().all(|id| is_full(id) && snapshot.brokers[id].directories.len() <= 1) {
         let detail = "Producers get KAFKA_STORAGE_ERROR and retry. Consumers can still read.";
         return Some(("Writes have stopped: every broker's disk is full.".to_owned(), detail.to_owned()));
@@ -168,6 +189,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
         writes::obstacle(partition.leader, &partition.isr, partition.min_isr, &unreachable).is_some()
     };
     let stopped: Vec<&Partition> = snapshot.partitions.iter().filter(is_stopped).collect();
+    // With a quorum, the cause names only the brokers that have a replica of a stopped partition.
     down.retain(|id| !has_quorum || stopped.iter().any(|partition| partition.replicas.contains(id)));
     let cause = match (has_quorum, &down[..]) {
         (true, []) => "too few replicas are in sync".to_owned(),
@@ -175,8 +197,10 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
         (false, []) => "the controller quorum has no leader".to_owned(),
         (false, _) => format!("without {}, the controller quorum has no leader", named("node", &down)),
     };
+
     if stopped.is_empty() {
         let detail = "No partition with a replica on such a node accepts writes with acks=all.";
+        // Without any partition in the snapshot, the effect of the unreachable brokers is unknown.
         let is_unknown = !unreachable.is_empty() && snapshot.partitions.is_empty();
         return is_unknown.then(|| (format!("Writes may fail: {cause}."), detail.to_owned()));
     }
@@ -185,6 +209,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
     let has_unreachable = snapshot.brokers.values().any(|broker| matches!(broker.liveness, Liveness::Unreachable(_)));
     let compared = if !has_quorum && has_unreachable { snapshot.partitions.len() } else { total };
     let is_everywhere = stopped.len() >= compared;
+    // If the snapshot may lack stopped partitions, their number is only a lower bound.
     let is_sample = !has_quorum || snapshot.topic_configs.len() >= MAX_EXAMINED_TOPICS as usize;
     let bound = if is_sample && stopped.len() < total { "at least " } else { "" };
     let sentence = match is_everywhere {
@@ -195,6 +220,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
         }
     };
     let mut topics: Vec<&str> = stopped.iter().map(|partition| &*partition.key.topic).collect();
+    // The detail names the users' topics before the internal ones.
     topics.shared_sort_by_key(|topic| (is_internal(topic), *topic));
     topics.dedup();
     let partitions = fmt::plural(stopped.len(), "partition");
@@ -206,6 +232,7 @@ fn all_is_well(context: &Context) -> String {
     format!("All nodes run, all disks have free space, and all replicas{scope} are in sync.")
 }
 
+/// Reads the unhealthy topics in `report`, and the further topics in `names`, into the snapshot.
 /// Returns a finding if the topics cannot be read, so that the cluster does not look healthy.
 async fn add_topics(
     context: &Context,
@@ -222,8 +249,11 @@ async fn add_topics(
     names.extend(report.topics.iter().map(|topic| topic.name.to_string()));
     names.sort();
     names.dedup();
+    // Without any topic, there is nothing to read.
     names.first()?;
+    // Listing the reassignments needs the active controller.
     let reads_reassignments = has_quorum && report.topics.iter().any(|topic| topic.reassigning_count > 0);
+    // A failure is a finding only if the broker has reported unhealthy topics.
     let failure =
         snapshot.add_topics(&context.admin(), names, reads_reassignments).await.err().filter(|_| examined > 0)?;
     let problem = format!("partitions of {all} are offline, under-replicated or being reassigned");
@@ -231,11 +261,13 @@ async fn add_topics(
     Some(finding.remedy("open the topics for their leaders and ISRs"))
 }
 
+/// Each broker's liveness and log directories, in the form of the health check's snapshot.
 fn brokers(survey: &Survey) -> BTreeMap<i32, Broker> {
     let brokers = survey.cluster.nodes.iter().map(|node| {
         let mut broker = Broker { rack: node.node.rack.clone(), ..Broker::default() };
         match survey.results.get(&node.node.id) {
             None => broker.liveness = Liveness::Fenced,
+            // A broker that rejects the request is alive, which is the default.
             Some(Err(error)) if is_rejection(error) => {}
             Some(Err(error)) => broker.liveness = Liveness::Unreachable(error.to_string()),
             Some(Ok(response)) => broker.directories.extend(response.status.log_dirs.iter().map(directory)),
@@ -245,6 +277,8 @@ fn brokers(survey: &Survey) -> BTreeMap<i32, Broker> {
     brokers.collect()
 }
 
+/// A log directory by its path, in the form of a DescribeLogDirs result: an offline one is an error, and a negative
+/// size is unknown.
 fn directory(reported: &ReportedDir) -> (String, Result<LogDir, AdminError>) {
     let directory = match reported.is_offline {
         true => Err(AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None }),

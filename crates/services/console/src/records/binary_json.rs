@@ -35,6 +35,7 @@ pub(super) fn unsigned(bytes: &[u8]) -> u64 {
 /// The same in two's complement, for 1 to 8 bytes.
 pub(super) fn signed(bytes: &[u8]) -> i64 {
     let unused = 64 - 8 * bytes.len();
+    // The arithmetic shift back extends the sign.
     (unsigned(bytes) << unused).cast_signed() >> unused
 }
 
@@ -47,6 +48,7 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
+    /// Prints the next value, with all that is nested in it.
     fn value(&mut self) -> Parsed {
         if self.depth == MAX_DEPTH {
             return Err("it is nested too deeply");
@@ -55,10 +57,13 @@ impl<'a> Printer<'a> {
         let first = self.take(1)?[0];
         if self.syntax == Syntax::Cbor { self.cbor(first) } else { self.message_pack(first) }?;
         self.depth -= 1;
+        // This only checks the size limit, which `text` does not.
         self.put("")
     }
 
+    /// Prints the value whose format byte is `first`. The codes are those of the MessagePack specification.
     fn message_pack(&mut self, first: u8) -> Parsed {
+        // The format byte is followed by this many bytes with a number or a length.
         let width = match first {
             0xc4 | 0xc7 | 0xcc | 0xd0 | 0xd9 => 1,
             0xc5 | 0xc8 | 0xcd | 0xd1 | 0xda | 0xdc | 0xde => 2,
@@ -67,6 +72,7 @@ impl<'a> Printer<'a> {
             _ => 0,
         };
         let argument = self.take(width)?;
+        // Small maps, arrays and strings have their length in the format byte, and so do extensions of fixed size.
         let number = match first {
             0x80..=0x9f => u64::from(first & 0x0f),
             0xa0..=0xbf => u64::from(first & 0x1f),
@@ -74,7 +80,9 @@ impl<'a> Printer<'a> {
             _ => unsigned(argument),
         };
         match first {
+            // A small integer is the format byte itself.
             0x00..=0x7f | 0xe0..=0xff => self.put(&first.cast_signed().to_string()),
+            // A map, then an array.
             0x80..=0x8f | 0xde | 0xdf => self.items(Some(number), true),
             0x90..=0x9f | 0xdc | 0xdd => self.items(Some(number), false),
             0xa0..=0xbf | 0xd9..=0xdb => self.take(number).and_then(|bytes| self.text(bytes)),
@@ -83,6 +91,7 @@ impl<'a> Printer<'a> {
             0xc2 => self.put("false"),
             0xc3 => self.put("true"),
             0xc4..=0xc6 => self.take(number).and_then(|bytes| self.bytes(bytes)),
+            // An extension's type byte precedes its data, and is not part of the length.
             0xc7..=0xc9 | 0xd4..=0xd8 => {
                 self.take(number + 1).and_then(|bytes| self.extension(bytes[0].cast_signed(), &bytes[1..]))
             }
@@ -96,7 +105,9 @@ impl<'a> Printer<'a> {
     /// The type -1 is a timestamp.
     fn extension(&mut self, kind: i8, data: &[u8]) -> Parsed {
         let time = match (kind, data.len()) {
+            // The seconds take the low 34 bits, and the nanoseconds the rest. The form with 4 bytes has only seconds.
             (-1, 4 | 8) => Some(((unsigned(data) & ((1 << 34) - 1)).cast_signed(), unsigned(data) >> 34)),
+            // This form has 4 bytes of nanoseconds, and then 8 bytes of signed seconds.
             (-1, 12) => Some((signed(&data[4..]), unsigned(&data[..4]))),
             _ => None,
         };
@@ -109,6 +120,8 @@ impl<'a> Printer<'a> {
         self.put("}")
     }
 
+    /// Prints the item whose initial byte is `first`. Its top three bits are the major type: 0 and 1 are unsigned and
+    /// negative integers, 2 is bytes, 3 text, 4 an array, 5 a map, 6 a tag, and 7 a simple value or a float.
     fn cbor(&mut self, first: u8) -> Parsed {
         match (first >> 5, self.argument(first)?) {
             (0, Some(number)) => self.put(&number.to_string()),
@@ -134,6 +147,8 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// Reads the number or the length of a CBOR item. The low five bits of `first` are that number, or select a size of
+    /// 1, 2, 4 or 8 bytes for it.
     /// `None` is an indefinite length.
     fn argument(&mut self, first: u8) -> Parsed<Option<u64>> {
         match first & 0x1f {
@@ -144,6 +159,7 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// The content of a CBOR string. One of indefinite length is a series of chunks of the same major type.
     fn chunks(&mut self, major: u8, length: Option<u64>) -> Parsed<Vec<u8>> {
         let mut bytes = self.take(length.unwrap_or(0))?.to_vec();
         while length.is_none() && !self.take_break() {
@@ -155,6 +171,7 @@ impl<'a> Printer<'a> {
         Ok(bytes)
     }
 
+    /// Prints an array or a map with `length` entries, or with `None` up to the next `BREAK`.
     fn items(&mut self, length: Option<u64>, is_map: bool) -> Parsed {
         self.put(if is_map { "{" } else { "[" })?;
         let mut count = 0;
@@ -165,6 +182,7 @@ impl<'a> Printer<'a> {
             if is_map {
                 let start = self.out.len();
                 self.value()?;
+                // A key that is no string is printed again, as a string that contains its JSON.
                 if self.out[start] != b'"' {
                     let key = self.out.split_off(start);
                     self.text(&key)?;
@@ -176,6 +194,7 @@ impl<'a> Printer<'a> {
             count += 1;
         }
 
+        // Different keys, such as 1 and "1", can have the same JSON. `keys` has their positions in the output.
         keys.shared_sort_by(|a, b| self.out[a.clone()].cmp(&self.out[b.clone()]));
         if keys.windows(2).any(|pair| self.out[pair[0].clone()] == self.out[pair[1].clone()]) {
             return Err("two keys of a map would be the same in JSON");
@@ -187,6 +206,7 @@ impl<'a> Printer<'a> {
         usize::try_from(count).ok().and_then(|count| self.rest.split_off(..count)).ok_or("it ends early")
     }
 
+    /// Consumes a `BREAK` if one is next, and returns whether it has.
     fn take_break(&mut self) -> bool {
         self.rest.first() == Some(&BREAK) && self.take(1).is_ok()
     }
@@ -206,6 +226,7 @@ impl<'a> Printer<'a> {
         self.put("}")
     }
 
+    /// JSON has no number for an infinity or NaN, so these are quoted.
     fn float(&mut self, number: impl Copy + Debug + Into<f64>) -> Parsed {
         let quote = if number.into().is_finite() { "" } else { "\"" };
         self.put(&format!("{quote}{number:?}{quote}"))
@@ -214,6 +235,8 @@ impl<'a> Printer<'a> {
 
 /// IEEE 754's float of 16 bits.
 fn half(bits: u16) -> f64 {
+    // It has a sign bit, 5 bits of exponent with a bias of 15, and 10 bits of fraction. The exponent 0 marks subnormal
+    // numbers. Others have an implicit leading 1, which is the 1024.
     let magnitude = match (i32::from(bits >> 10 & 0x1f), bits & 0x3ff) {
         (0, fraction) => f64::from(fraction) * 2_f64.powi(-24),
         (31, 0) => f64::INFINITY,

@@ -38,8 +38,11 @@ struct Browse {
 impl Browse {
     /// The folded fields that are in use: a label, and the link that clears the field.
     fn chips(&self) -> Vec<(String, Link)> {
+        // The fields for the key and the value are always visible. The form folds the others away.
         let folded = self.query.link.parameters().iter().filter(|(name, _)| name != "key" && name != "value");
         let chips = folded.map(|(name, value)| {
+            // `key_as` and `value_as` name a decoder, which is shown by its label. A check box is shown by its name
+            // alone.
             let decoder = self.decoders.iter().find(|(decoder, _)| name.ends_with("_as") && decoder == value);
             let label = match decoder.map_or(value, |(_, label)| label).as_str() {
                 "true" => name.clone(),
@@ -57,12 +60,16 @@ impl Browse {
     }
 }
 
+/// Shows the form with a page of records. For a live tail or a search, the page instead gets the link to an event
+/// stream, from which its script loads the records.
 pub(super) async fn show(context: Context) -> Outcome {
     let topic = context.name("topic").to_owned();
     let mut form = context.form();
+    // The masks of dead letters depend on the connectors' configurations, which this reads.
     super::mask_scope::learn(&context).await;
     let query = Query::read(&context, &mut form);
     let source = Source::of(&context, query.isolation, query.view.clone())?;
+    // The extent has the range of offsets that the query covers in each partition.
     let extent = source.extent(query.scope).await?;
     if let Err(error) = source::check_partition(query.scope.partition, extent.partition_count) {
         form.reject("partition", error);
@@ -88,16 +95,19 @@ pub(super) async fn show(context: Context) -> Outcome {
         page.tail = Some(tail::link(&query));
     } else if query.filter.is_empty() {
         page.results = Some(list(&context, source, query, extent).await?);
+    // Without a script to read events, the page waits for the search, which then sends only its final result.
     } else if context.wants_json() || page.form.is_checked("wait") {
         let mut results = search::start(&context, source, query, extent, search::Mode::Waiting).await?;
         page.results = results.next().await.transpose()?.map(|(results, _)| results);
     } else {
+        // The search starts at the same cursor as this page.
         let paging = ["before", "after"].into_iter();
         page.search = Some(paging.fold(query.link_to("search"), |link, name| link.with(name, page.form.get(name))));
     }
     context.page(&title, &page)
 }
 
+/// One page of records without a filter. The slot limits how many such pages the node reads at once.
 async fn list(context: &Context, source: Source, query: Query, extent: Extent) -> Result<Results, Error> {
     let _slot = slots::acquire(context, Kind::Page).await?;
     let mut pager = Pager::new(source, query, extent);

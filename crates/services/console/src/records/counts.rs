@@ -63,6 +63,7 @@ impl Counts {
     }
 }
 
+/// Counts by the column in the parameter `by`, or by the key.
 pub(super) async fn show(context: Context) -> Outcome {
     let (query, source, extent) = Query::resolve(&context).await?;
     let typed = Some(context.query("by")).filter(|typed| !typed.is_empty()).unwrap_or("key");
@@ -73,6 +74,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let name = column.name().to_owned();
     let list = query.link.clone();
 
+    // The job runs on a thread of its own, takes one of the slots for searches, and sends a single result.
     let job: Job<Counts> = Box::new(move |source, output| {
         Box::pin(async move {
             output.send(count(source, query, extent, column).await?).await;
@@ -84,12 +86,15 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&format!("Counts in {topic}"), &Page { topic, column: name, list, counts })
 }
 
+/// Reads the selected records until the time limit, and returns the most frequent values of `column`.
 async fn count(source: Source, query: Query, extent: Extent, column: Column) -> Result<Counts, Error> {
     let deadline = Instant::now() + TIME_LIMIT;
     let mut reader = query.reader_of_all(&source, &extent);
     let mut matcher = Matcher::new(&source, query.filter, query.scope);
     let mut failures = extent.failures;
+    // Doubts are warnings about times in the query that are probably mistakes.
     let mut counts = Counts { is_complete: true, warnings: query.doubts, ..Counts::default() };
+    // The key `None` counts the records that lack the field.
     let mut by_value: BTreeMap<Option<Vec<u8>>, u64> = BTreeMap::new();
     let mut undecoded: Option<String> = None;
 
@@ -99,6 +104,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
                 if !matcher.accepts(&record).await {
                     continue;
                 }
+                // Only the part that the column reads is decoded: the key (0) or the value (1).
                 let [key, value] = matcher.decoding.decode(&record, [0, 1].map(|part| column.reads(part))).await;
                 for part in [key, value] {
                     if let Some(Err(reason)) = &part.outcome {
@@ -106,6 +112,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
                     }
                 }
 
+                // `or` gives the decoded JSON, or else the record's own bytes.
                 let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
                 let found = Fields::new(&record, parts).text(&column, MAX_VALUE_BYTES);
                 let is_short = found.as_ref().is_none_or(|found| found.len() <= MAX_VALUE_BYTES);
@@ -123,6 +130,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
             Event::Progress | Event::Finished(_) | Event::Skipped(_) => {}
         }
     }
+    // A missing Read permission fails the page. Other failures are warnings.
     failures.check_access()?;
 
     counts.warnings.extend(failures.sentences().into_iter().chain(matcher.warning()));
@@ -134,6 +142,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     }
 
     let mut values: Vec<_> = by_value.into_iter().collect();
+    // The most frequent values come first.
     values.shared_sort_by_key(|(_, records)| u64::MAX - records);
     for (value, records) in values.into_iter().take(MAX_ROWS) {
         counts.rows.push(Count { value: Shown::new(value.as_deref(), &Decoded::default(), Detail::CELL), records });

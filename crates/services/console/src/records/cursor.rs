@@ -9,6 +9,7 @@ use types::Offset;
 /// For each partition, the boundary between the records before an offset and those from that offset on.
 pub(super) type Cursor = BTreeMap<i32, Offset>;
 
+/// `None` if the text is malformed. An entry without a partition belongs to the one after the previous entry's.
 pub(super) fn parse(text: &str) -> Option<Cursor> {
     let mut cursor = Cursor::new();
     let mut next = 0_i32;
@@ -32,6 +33,7 @@ pub(super) fn format(cursor: &Cursor) -> String {
         let _ = if *partition == next { write!(text, "{offset}.") } else { write!(text, "{partition}_{offset}.") };
         next = partition.saturating_add(1);
     }
+    // This removes the last dot. An empty cursor is a dot alone.
     if text.pop().is_some() { text } else { ".".to_owned() }
 }
 

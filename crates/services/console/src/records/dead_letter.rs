@@ -42,8 +42,10 @@ pub(crate) struct DeadLetter {
 }
 
 impl DeadLetter {
+    /// `None` unless the record has a header that names a source topic.
     pub(super) fn of(record: &ConsumerRecord) -> Option<DeadLetter> {
-        // Connect appends its headers to those of the record, which may itself be a dead letter.
+        // Connect appends its headers to those of the record, which may itself be a dead letter. So the last header
+        // of each name counts.
         let is_source = |prefix: &&str, key: &[u8]| key.strip_prefix(prefix.as_bytes()) == Some(b"topic");
         let prefix_of = |key: &[u8]| [SHARE_PREFIX, CONNECT_PREFIX].into_iter().find(|prefix| is_source(prefix, key));
         let prefix = record.headers.iter().rev().find_map(|header| prefix_of(&header.key))?;
@@ -55,6 +57,8 @@ impl DeadLetter {
             let value = found?.value.as_deref()?;
             Some(String::from_utf8_lossy(&value[..value.len().min(MAX_TEXT_BYTES)]).into_owned())
         };
+        // Connect always copies the key and the value, and a share group may leave them out. The identity lets
+        // `original::verify` check that the offset still holds the same record.
         Some(DeadLetter {
             topic: header("topic")?,
             partition: header("partition").and_then(|text| text.parse().ok()),
@@ -99,23 +103,30 @@ pub(crate) struct LetterRow {
 }
 
 impl Letters {
+    /// Searches the dead letter topic backwards for the letters of `group`. Several groups can share that topic.
     pub(crate) async fn newest(context: &Context, topic: &str, group: &str) -> Result<Letters, Error> {
+        // The slot limits how many pages of records the node reads at once.
         let _slot = slots::acquire(context, Kind::Page).await?;
+        // An empty form and the default scope mean automatic decoding, and all offsets of all partitions.
         let source =
             Source::of(context, IsolationLevel::ReadCommitted, View::of(context, topic, &mut Form::default()))?;
         let extent = source.extent(Scope::default()).await?;
+
         let mut filter = Filter::default();
         filter.require_exact_header(&format!("{SHARE_PREFIX}group"), group);
         let matcher = Matcher::new(&source, filter, Scope::default());
         let mut scan = Scan::new(source, matcher, extent.ranges, Direction::Older, LISTED);
         scan.failures = extent.failures;
+        // `run` returns false if the time has ended before the page was complete.
         if !scan.run(context.config().timeout).await {
             context.missing("Older dead letters: the search has stopped early. Search the topic's records for them.");
         }
+
         let rows = scan.rows().await.into_iter().filter_map(|row| {
             let letter = *row.dead_letter?;
             Some(LetterRow { partition: row.partition, offset: row.offset, timestamp_ms: row.timestamp_ms, letter })
         });
+        // A missing Read permission is an error. Other failures become notices on the page.
         scan.failures.check_access()?;
         for warning in scan.warnings() {
             context.missing(warning);

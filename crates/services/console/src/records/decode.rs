@@ -73,6 +73,7 @@ pub(super) struct Registry {
 /// Decodes the records of one request, with that user's access to the registry.
 pub(super) struct Decoding {
     schemas: Schemas,
+    /// These and `parts` have the key first and the value second.
     choices: [Choice; 2],
     parts: [Decoded; 2],
 }
@@ -103,6 +104,7 @@ impl Decoding {
     }
 
     /// Decodes the key and the value, where `wanted` says so.
+    /// A part that is null or not wanted gets no outcome.
     pub(super) async fn decode(&mut self, record: &ConsumerRecord, wanted: [bool; 2]) -> &[Decoded; 2] {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
             let part = &mut self.parts[index];
@@ -112,9 +114,11 @@ impl Decoding {
             let header = header.and_then(|header| header.value.as_deref());
             part.json.clear();
             part.outcome = match &self.choices[index] {
+                // The bytes start like the registry's wire format, or a header has the schema id.
                 Choice::Automatic if seems_framed(bytes, header) => {
                     Some(self.schemas.decode((&record.partition.topic, index), bytes, header, &mut part.json).await)
                 }
+                // These bytes are not parsed, so the size limit does not apply to them.
                 Choice::Automatic | Choice::Plain => None,
                 _ if bytes.len() > MAX_PAYLOAD_BYTES => Some(Err(Undecoded::TooLarge)),
                 choice => choice.decode(bytes, &mut part.json).map(|result| result.map_err(Undecoded::Mismatch)),
@@ -125,6 +129,8 @@ impl Decoding {
 }
 
 impl Schemas {
+    /// Decodes a key (`part` 0) or a value (1) in the wire format into `json`, and fetches its schema if that is not
+    /// cached. `header` is the value of the header with its schema id.
     async fn decode(
         &mut self,
         (topic, part): (&str, usize),
@@ -137,6 +143,7 @@ impl Schemas {
             return Err(Undecoded::TooLarge);
         }
 
+        // A successful fetch caches the schema, so the next iteration ends the loop.
         let payload = loop {
             let id = match decoder.open_cached(bytes, header)? {
                 Lookup::Ready(payload) => break payload,
@@ -159,11 +166,14 @@ impl Schemas {
         };
 
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
+        // Other data, such as a big-endian `long`, can fit a schema by chance. Such bytes count as decoded only if the
+        // topic is known to use that schema.
         if let SchemaId::Id(id) = payload.id {
             let is_trusted = match self.trusted.get(&(part, id)) {
                 // A record that cannot be anything else shows that the topic uses the schema.
                 _ if !payload.may_be_other_data(bytes, json) => true,
                 Some(known) => *known,
+                // The registry decides: a subject that is named after the topic must have the schema.
                 None => {
                     let decoder = decoder.clone();
                     let topic = topic.to_owned();

@@ -29,6 +29,7 @@ pub(super) enum Choice {
     Plain,
     /// The reader has decoded and masked it.
     Masked,
+    /// A decoder that gives plain text, with its name. The function returns `None` if the bytes do not fit.
     Scalar(&'static str, fn(&[u8]) -> Option<String>),
     Binary(&'static str, Syntax),
     Protobuf(Codec),
@@ -36,6 +37,8 @@ pub(super) enum Choice {
 
 impl Choice {
     /// `None` for the choices that have no decoder of their own.
+    /// Otherwise it appends the text or the JSON to `out`, and returns which of them it is, or why the bytes do not
+    /// fit.
     pub(super) fn decode(&self, bytes: &[u8], out: &mut Vec<u8>) -> Option<Result<Origin, String>> {
         Some(match self {
             Choice::Automatic | Choice::Plain => return None,
@@ -55,6 +58,7 @@ impl Choice {
     }
 }
 
+/// The bytes, if they have the size of an integer.
 fn integer(bytes: &[u8]) -> Option<&[u8]> {
     matches!(bytes.len(), 1 | 2 | 4 | 8).then_some(bytes)
 }
@@ -63,6 +67,7 @@ fn little_endian(bytes: &[u8]) -> Option<String> {
     Some(signed(&Vec::from_iter(integer(bytes)?.iter().rev().copied())).to_string())
 }
 
+/// A big-endian float of 4 or 8 bytes.
 fn float(bytes: &[u8]) -> Option<String> {
     let single = bytes.try_into().map(|bytes| format!("{:?}", f32::from_be_bytes(bytes)));
     single.or_else(|_| bytes.try_into().map(|bytes| format!("{:?}", f64::from_be_bytes(bytes)))).ok()

@@ -17,7 +17,9 @@ use crate::frame::{Context, Error, Form, Outcome, fmt};
 const MAX_RECORD_BYTES: usize = 1 << 20;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'=').add(b' ');
 
+/// Shows the produce form with the record in the request's path. It rejects a record with masked fields.
 pub(super) async fn show(context: Context) -> Outcome {
+    // The slot limits how many pages of records the node reads at once.
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let (_, record) = record::read_unmasked(&context).await?;
     if reader::size(&record) > MAX_RECORD_BYTES {
@@ -26,12 +28,15 @@ pub(super) async fn show(context: Context) -> Outcome {
             "The form takes records of up to {limit}. Use \"Send again\", or vltava produce."
         )));
     }
+
+    // `or` sets the initial value of a field.
     let mut form = with_headers(&record)?
         .or("partition", record.partition.partition)
         .or("tombstone", record.value.is_none())
         .or("empty_key", record.key.as_ref().is_some_and(|key| key.is_empty()));
     for (part, bytes) in PARTS.into_iter().zip([&record.key, &record.value]) {
         let Some(bytes) = bytes else { continue };
+        // Each part gets the most readable encoding that keeps its content.
         let (encoding, text) = match (with_schema(&context, bytes, part, &mut form).await, editable(bytes)) {
             (Some(json), _) => ("schema", json),
             (_, Some(text)) if text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
@@ -46,35 +51,42 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 /// Text that a browser sends back unchanged.
+/// A browser changes line breaks, so text with a carriage return does not qualify.
 fn editable(bytes: &[u8]) -> Option<&str> {
     record_filter::content::printable(bytes).ok().filter(|text| !text.contains('\r'))
 }
 
 /// The JSON of a payload in the registry's format, if it can be encoded again without loss. The form gets its schema.
 async fn with_schema(context: &Context, bytes: &[u8], part: &str, form: &mut Form) -> Option<String> {
+    // The `None` here and below is the header with a schema id: only an id in the bytes themselves is used.
     let decoder = Decoder::new(context.registry().ok()?.filter(|_| seems_framed(bytes, None))?);
     let (id @ SchemaId::Id(number), _) = SchemaId::read(bytes).ok()? else { return None };
+    // This caches the schema. `partial` turns a failure into a notice on the page.
     context.partial("The record's schema", decoder.fetch(id).await)?;
     let Lookup::Ready(payload) = decoder.open_cached(bytes, None).ok()? else { return None };
     let mut json = Vec::new();
     payload.codec.decode_json_within(payload.bytes, MAX_RECORD_BYTES, &mut json).ok()?;
     let json = String::from_utf8(json).ok()?;
-    let mut again = Vec::new();
-    let (encoded, mut losses) = Losses::of(|| payload.codec.encode_json(&json, &mut again));
-    // Compaction and partitioners compare the bytes of keys.
-    encoded.ok().filter(|()| losses.next().is_none() && (part != "key" || again == payload.bytes))?;
-    if again != payload.bytes {
+
+    // The JSON is encoded again as a test. `losses` has the values that the encoding has changed.
+    let mut reencoded = Vec::new();
+    let (encoded, mut losses) = Losses::of(|| payload.codec.encode_json(&json, &mut reencoded));
+    // Compaction and partitioners compare the bytes of keys, so a key must come out exactly the same.
+    encoded.ok().filter(|()| losses.next().is_none() && (part != "key" || reencoded == payload.bytes))?;
+    if reencoded != payload.bytes {
         context.missing(
             "The exact bytes of the value: the form encodes the same fields differently. \"Send again\" keeps them.",
         );
     }
     form.set(&format!("{part}_schema_id"), number);
     form.set(&format!("{part}_message"), payload.codec.message().map_or("", |message| message.full_name()));
+    // Indenting deeply nested JSON would make it too long.
     Some(if row::can_indent(&json) { formats::text::indent_json(&json) } else { json })
 }
 
 /// A form with the headers as plain lines, or percent-encoded if plain lines would change them.
 fn with_headers(record: &ConsumerRecord) -> Result<Form, Error> {
+    // Each of the two notations is written and parsed back. The first that gives the same headers is used.
     let form = [false, true].into_iter().find_map(|is_escaped| {
         let text = |bytes: &[u8]| match is_escaped {
             true => percent_encode(bytes, ESCAPED).to_string(),

@@ -20,6 +20,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// A slow download would otherwise hold its slot without end.
 const TIME_LIMIT: Duration = Duration::from_hours(1);
 
+/// Responds with the file, which a job on a thread of its own writes in chunks.
 pub(super) async fn download(context: Context) -> Outcome {
     let (format, extension) = match context.query("format") {
         "jsonl" | "" => (Format::JsonLines, "jsonl"),
@@ -27,11 +28,13 @@ pub(super) async fn download(context: Context) -> Outcome {
         _ => return Err(Error::invalid("The format must be jsonl or csv.")),
     };
     let (query, source, extent) = Query::resolve(&context).await?;
+    // A file cannot say that it lacks a partition, so one that cannot be read fails the export.
     if let Some(failure) = extent.failures.sentences().first() {
         return Err(Error::unavailable(format!(
             "{failure} Export the other partitions one at a time, or try again later."
         )));
     }
+
     let disposition = format!("attachment; filename=\"{}.{extension}\"", url::segment(&source.topic));
     let job: Job<String> = Box::new(move |source, output| {
         Box::pin(async move {
@@ -40,6 +43,7 @@ pub(super) async fn download(context: Context) -> Outcome {
         })
     });
     let mut chunks = slots::spawn(&context, Kind::Search, source, job).await?;
+
     // An early error still gets a page. A later one aborts the response, so the browser reports a failed download.
     let first = chunks.next().await.transpose()?;
     let body = Body::from_stream(stream::iter(first.map(Ok)).chain(chunks));
@@ -47,6 +51,7 @@ pub(super) async fn download(context: Context) -> Outcome {
         .into_response())
 }
 
+/// Sends the lines of all matching records to `output`. A partition or a batch that cannot be read fails the export.
 async fn write(
     source: Source,
     query: Query,
@@ -60,9 +65,12 @@ async fn write(
     let mut transactions = Transactions::default();
     let mut chunk = format.first_line(columns);
     while let Some(event) = reader.next().await {
+        // `is_due` says whether to send the chunk now.
         let is_due = match event {
             Event::Record(record) => {
                 if matcher.accepts(&record).await {
+                    // The mark says whether the record's transaction is aborted or still open. `[true; 2]` decodes both
+                    // the key and the value.
                     let mark = transactions.mark(&source, &record).await;
                     chunk += &format.line(&record, mark, matcher.decoding.decode(&record, [true; 2]).await, columns);
                 }

@@ -27,6 +27,8 @@ impl Format {
         }
     }
 
+    /// The header line of a CSV file, with the byte-order mark that Excel needs to read it as UTF-8. JSON lines have
+    /// none.
     pub(super) fn first_line(self, columns: &[Column]) -> String {
         const NAMES: &str = "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers,transaction";
         if self == Format::JsonLines {
@@ -36,12 +38,17 @@ impl Format {
         format!("{}{NAMES}{chosen}\r\n", csv::BYTE_ORDER_MARK)
     }
 
+    /// One record's line. `mark` is the state of its transaction unless that is committed, and `parts` are its decoded
+    /// key and value.
     pub(super) fn line(self, record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2], columns: &[Column]) -> String {
+        // `or` gives the decoded text, or else the record's own bytes.
         let fields = Fields::new(record, [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())]);
         match self {
             Format::JsonLines if columns.is_empty() => json_line(record, mark, parts) + "}\n",
             Format::JsonLines => format!("{},\"columns\":{}}}\n", json_line(record, mark, parts), fields.json(columns)),
             Format::Csv => {
+                // The second value of a cell, which says whether it got an apostrophe against formulas, has no column
+                // here.
                 let chosen: String = columns.iter().map(|column| format!(",{}", fields.cell(column).0)).collect();
                 csv_line(record, mark, parts) + &chosen + "\r\n"
             }
@@ -62,6 +69,7 @@ fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> Strin
         record.offset,
         record.timestamp_ms,
     );
+    // A part that was not decoded has its own bytes. For a decoded one, `or(None)` gives the text or the JSON.
     for ((name, raw), part) in [("key", &record.key), ("value", &record.value)].into_iter().zip(parts) {
         line += &match &part.outcome {
             None => format!(r#","{name}":{}"#, json_bytes(raw.as_deref())),
@@ -99,6 +107,7 @@ fn json_headers(record: &ConsumerRecord) -> Value {
         .collect()
 }
 
+/// The fixed cells of a record, without the end of the line.
 fn csv_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String {
     let mut line = format!("{},{},{}", record.partition.partition, record.offset, time::format(record.timestamp_ms));
     for (raw, part) in [&record.key, &record.value].into_iter().zip(parts) {
@@ -107,10 +116,11 @@ fn csv_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String
             Some((_, Ok(text))) => (text.into(), if let Some(Ok(_)) = part.outcome { "decoded" } else { "text" }),
             Some((bytes, Err(_))) => (STANDARD.encode(bytes).into(), "base64"),
         };
+        // A cell that a spreadsheet would run as a formula gets apostrophes, which its encoding then says.
         let (cell, is_escaped) = csv::cell(&text);
         line += &format!(",{cell},{encoding}{}", if is_escaped { "-escaped" } else { "" });
     }
-    // In JSON a semicolon has an escape, which changes no value.
+    // A semicolon could make `csv::cell` add an apostrophe. In JSON it has an escape, which changes no value.
     let (headers, _) = csv::cell(&json_headers(record).to_string().replace(';', "\\u003b"));
     line + &format!(",{headers},{}", mark.unwrap_or_default())
 }

@@ -34,12 +34,15 @@ pub(super) struct Holding {
 }
 
 impl Holding {
+    /// Lists the user as a holder. `activity` names the work for other users, and `subject` is its statement or its
+    /// topic, which only the log gets.
     pub(super) fn start(context: &Context, activity: &'static str, subject: &str) -> Holding {
         let user = context.user().map(str::to_owned);
         let address = context.address();
         let holder = Arc::new(Holder { user: user.clone(), address, activity, since: Instant::now() });
         let holders = context.shared::<Holders>();
         let mut holders = holders.0.lock();
+        // The list has weak references, so a dropped holding leaves a dead entry until here.
         holders.retain(|holder| holder.strong_count() > 0);
         holders.push(Arc::downgrade(&holder));
 
@@ -87,7 +90,7 @@ pub(super) async fn sentence(context: &Context) -> String {
 /// As on the page Clients, only a user with Describe on the cluster learns who else uses it. DescribeQuorum needs
 /// exactly that permission.
 async fn may_describe_cluster(context: &Context) -> bool {
-    // The session's clients would add a denial to the page's notice about missing information.
+    // The session's clients would add a denial to the page's notice about missing information, so this has its own.
     let Ok(admin) = Admin::new(AdminConfig::new(context.client_config())) else { return false };
     admin.within(context.config().timeout).describe_quorum().await.is_ok()
 }

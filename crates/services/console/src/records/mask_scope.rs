@@ -35,12 +35,15 @@ pub(super) async fn learn(context: &Context) {
     if !context.config().masking.hides(context.principal(), None) {
         return;
     }
+    // `drop` ignores the errors of Connect clusters that cannot be listed.
     let connectors = crate::connect::all_connectors(context, drop).await;
     let known = context.shared::<ConnectorTopics>();
     let mut known = known.0.lock();
     for configured in connectors.iter().map(|connector| &connector.configured) {
         let Some(topic) = configured.dead_letters.as_ref().filter(|_| known.len() < MAX_TOPICS) else { continue };
         let sources = known.entry(topic.clone()).or_insert(Some(BTreeSet::new()));
+        // Sources are only ever added. They become `None`, which is any topic, if a connector's topics are not all
+        // known, or if there are too many.
         let union = sources.as_ref().zip(configured.all()).map(|(old, new)| old | new);
         *sources = union.filter(|topics| topics.len() <= MAX_SOURCES);
     }
@@ -91,13 +94,16 @@ impl Masker {
     /// Returns whether the record has changed.
     pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> bool {
         if is_connect_status(record) {
+            // `|` does not short-circuit, so both masks are applied.
             return Mask::of_connect_status().apply(&mut self.decoding, record).await | self.apply_rules(record).await;
         }
         self.apply_rules(record).await
     }
 
+    /// Applies the rules of the record's topic and of its sources. Returns whether the record has changed.
     async fn apply_rules(&mut self, record: &mut ConsumerRecord) -> bool {
         let sources = self.sources(record).await;
+        // Neighbouring records mostly have the same sources, so their mask is kept.
         if self.last.as_ref().is_none_or(|(last, _)| *last != sources) {
             self.last =
                 Some((sources.clone(), self.scope.rules.mask_with_sources(&self.scope.topic, sources.as_ref())));
@@ -108,22 +114,26 @@ impl Masker {
         }
     }
 
+    /// The topics that a record was copied from. The set is empty for a record that is no dead letter. `None` means
+    /// that they cannot be told, so all rules apply.
     async fn sources(&mut self, record: &ConsumerRecord) -> Sources {
         if record.headers.iter().any(|header| header.key == PATH_HEADER) {
             return None;
         }
+        // These are the source topics in the headers that Connect or a share group writes, each under its own prefix.
         let named = |prefix: &str| -> BTreeSet<String> {
             let headers =
                 record.headers.iter().filter(|header| header.key.strip_prefix(prefix.as_bytes()) == Some(b"topic"));
             headers.filter_map(|header| Some(String::from_utf8_lossy(header.value.as_deref()?).into_owned())).collect()
         };
         let mut sources = named(CONNECT_PREFIX);
+        // Without Connect's header, the record can be from any topic of the connectors that write to this one.
         if let Some(configured) = self.scope.connector_topics.get(&self.scope.topic).filter(|_| sources.is_empty()) {
             sources = configured.clone()?;
         }
         sources.extend(named(SHARE_PREFIX));
         for source in &sources {
-            // The dead letter of a dead letter no longer names the first topic.
+            // The dead letter of a dead letter does not name the first topic, so it can be from any.
             if self.is_dead_letter_topic(source).await {
                 return None;
             }
@@ -131,6 +141,7 @@ impl Masker {
         Some(sources)
     }
 
+    /// Whether a topic may hold dead letters. In doubt it returns true, which hides more.
     async fn is_dead_letter_topic(&mut self, topic: &str) -> bool {
         if let Some(known) = self.is_indirect.get(topic) {
             return *known;

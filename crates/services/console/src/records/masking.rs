@@ -78,11 +78,13 @@ impl MaskingRules {
         self.0.iter().any(|rule| rule.applies_to(principal) && rule.covers(topics))
     }
 
+    /// The mask of a topic's own rules, without those of any source. `None` if no rule applies.
     pub(super) fn mask(&self, topic: &str, principal: Option<&str>) -> Option<Mask> {
         self.of_principal(principal)?.mask_with_sources(topic, Some(&BTreeSet::new()))
     }
 
     /// The mask for a record of `topic` that was copied from `sources`, whatever the principal.
+    /// It is the union of the rules that cover any of these topics. With `sources` of `None`, that is every rule.
     pub(super) fn mask_with_sources(&self, topic: &str, sources: Option<&BTreeSet<String>>) -> Option<Mask> {
         let rules = self.0.iter().filter(|rule| matches(&rule.topics, topic) || rule.covers(sources));
         rules.map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
@@ -96,17 +98,21 @@ impl MaskingRules {
 }
 
 impl Rule {
+    /// A rule without principals applies to all that are not exempt. Every rule applies to an unknown principal.
     fn applies_to(&self, principal: Option<&str>) -> bool {
         principal.is_none_or(|name| {
             (self.principals.is_empty() || matches(&self.principals, name)) && !matches(&self.exempt, name)
         })
     }
 
+    /// Whether the rule names one of these topics. `None` stands for any topic.
     fn covers(&self, topics: Option<&BTreeSet<String>>) -> bool {
         topics.is_none_or(|topics| topics.iter().any(|topic| matches(&self.topics, topic)))
     }
 
+    /// Reads the keys `masking.NAME.*` of one rule.
     fn read(keys: &Properties, name: &str) -> Result<Rule, ConfigError> {
+        // This reads one comma-separated list and checks each item. Only the two lists of principals may be empty.
         let items = |setting: &str, expected: &str, is_valid: &mut dyn FnMut(&str) -> bool| {
             let key = format!("masking.{name}.{setting}");
             let items = list(keys, &key);
@@ -118,13 +124,18 @@ impl Rule {
                 None => Ok(items.into_iter().map(str::to_owned).collect::<Vec<_>>()),
             }
         };
+
         let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
+        // `.*` would pass as a prefix, but is a regular expression that would not match as intended.
         let mut is_topic = |item: &str| {
             item != ".*" && stem(item).chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
         };
+        // A second `User:` or a semicolon means that several principals are not separated by commas.
         let mut is_principal = |item: &str| item.rfind("User:") == Some(0) && !stem(item).contains(['*', ';']);
+
         let mut mask = Mask::default();
         let principals = "principals such as User:alice or User:support-*, separated by commas";
+        // Checking a field also adds it to the mask, so the returned list is not needed.
         items("fields", "key, value, a path such as value.card.number, or header.NAME", &mut |field| mask.add(field))?;
         Ok(Rule {
             topics: items("topics", "a topic's name, or a prefix followed by *", &mut is_topic)?,
@@ -135,6 +146,7 @@ impl Rule {
     }
 }
 
+/// Whether a pattern is the name itself, or a prefix of it followed by `*`.
 fn matches(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
 }
@@ -151,11 +163,14 @@ impl Mask {
         Mask { paths: [Vec::new(), paths], headers: Vec::new() }
     }
 
+    /// Adds a field such as `value.card.number` or `header.NAME`.
     /// Returns false for an invalid field.
     fn add(&mut self, field: &str) -> bool {
+        // A path looks through arrays anyway.
         let field = field.replace("[*]", "");
         let steps: Vec<&str> = field.split('.').collect();
         match steps[..] {
+            // These are several fields without a comma between them.
             _ if field
                 .split_whitespace()
                 .skip(1)
@@ -182,6 +197,7 @@ impl Mask {
     /// Replaces the masked parts with JSON or with the mask. Returns whether the record has changed.
     pub(super) async fn apply(&self, decoding: &mut Decoding, record: &mut ConsumerRecord) -> bool {
         let decoded = decoding.decode(record, self.parts()).await;
+        // Each part becomes its masked JSON, or the mask alone if it cannot be masked field by field.
         let mut has_changed = false;
         for ((part, decoded), paths) in [&mut record.key, &mut record.value].into_iter().zip(decoded).zip(&self.paths) {
             let Some(bytes) = decoded.or(part.as_deref()).filter(|_| !paths.is_empty()) else { continue };
@@ -190,6 +206,7 @@ impl Mask {
             has_changed |= masked != *part;
             *part = masked;
         }
+
         for header in &mut record.headers {
             let key = String::from_utf8_lossy(&header.key);
             let has_data = ERROR_HEADERS.contains(&&*key) || (key == COPIED_KEY_HEADER && self.parts()[0]);
@@ -203,6 +220,7 @@ impl Mask {
 }
 
 /// The decoder of what [`Mask::apply`] has left.
+/// It drops line breaks, which in JSON can only be white space between tokens.
 pub(super) fn decode(masked: &[u8], out: &mut Vec<u8>) -> Result<Origin, String> {
     out.extend(masked.iter().filter(|byte| !matches!(byte, b'\n' | b'\r')));
     match str::from_utf8(masked) {
@@ -213,14 +231,17 @@ pub(super) fn decode(masked: &[u8], out: &mut Vec<u8>) -> Result<Origin, String>
 }
 
 /// `None` if all of it must be hidden.
+/// Otherwise this returns the JSON with the mask in place of each value that a path selects.
 fn mask_json(bytes: &[u8], paths: &[Vec<String>]) -> Option<String> {
     let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_JSON_BYTES && is_container(text))?;
     let mut masked = String::new();
     let mut copied = 0;
-    for range in find(text, &Vec::from_iter(paths.iter().map(Vec::as_slice)), false)? {
+    let is_embedded = false;
+    for range in find(text, &Vec::from_iter(paths.iter().map(Vec::as_slice)), is_embedded)? {
         masked.extend([&text[copied..range.start], "\"", MASK, "\""]);
         copied = range.end;
     }
+    // An empty path selects the whole.
     Some(masked + &text[copied..]).filter(|_| paths.iter().all(|path| !path.is_empty()))
 }
 
@@ -231,7 +252,9 @@ fn is_container(text: &str) -> bool {
 /// The positions of the values to hide, or `None` for invalid JSON. `is_embedded` is set for JSON inside a string.
 fn find(text: &str, paths: &[&[String]], is_embedded: bool) -> Option<Vec<Range<usize>>> {
     let mut search = Search { scanner: Scanner::new(text, Syntax::Strict, MAX_DEPTH), is_embedded, found: Vec::new() };
-    search.value(paths, false)?;
+    let is_opaque = false;
+    search.value(paths, is_opaque)?;
+    // A packed value is noted at the end of its object, and may have been found before.
     search.found.shared_sort_by_key(|range| range.start);
     search.found.dedup();
     search.scanner.finish().ok().map(|()| search.found)
@@ -246,15 +269,19 @@ struct Search<'a> {
 impl Search<'_> {
     /// `paths` are the steps that are left. Other members may lie between them, such as envelopes and Avro's unions.
     /// `is_opaque` hides a string, because it may be an encoded form of the fields below.
+    /// Returns `None` for invalid JSON, and if there are more than `MAX_HIDDEN_FIELDS` values to hide.
     fn value(&mut self, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let first = self.scanner.peek()?;
         let start = self.scanner.position();
         let is_hidden = match first {
+            // A path is used up, so this is the value that it selects.
             _ if paths.iter().any(|path| path.is_empty()) => self.scanner.skip().map(|_| true).ok()?,
             b'{' => return self.items(b'}', paths, is_opaque),
             b'[' => return self.items(b']', paths, is_opaque),
             b'"' => {
                 let text = self.scanner.string().ok()?;
+                // A string may itself hold JSON. It is hidden as a whole if that has a selected field or cannot be
+                // parsed. Only one such level is searched, and a deeper one is always hidden.
                 let has_fields = text.contains('{') && text.contains('"');
                 is_opaque
                     || has_fields
@@ -268,8 +295,12 @@ impl Search<'_> {
         (self.found.len() <= MAX_HIDDEN_FIELDS).then_some(())
     }
 
+    /// Searches the elements of an array or the members of an object, up to the bracket `close`. An array takes no step
+    /// of a path.
     fn items(&mut self, close: u8, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let mut has_more = self.scanner.open(close).ok()?;
+        // Protobuf's `Any` of an unknown type has a `typeUrl`, and its fields are packed into the string `value`. That
+        // string is hidden at the end, because the two members can come in either order.
         let mut is_any = false;
         let mut packed = None;
 
@@ -279,13 +310,14 @@ impl Search<'_> {
             } else {
                 let name = self.scanner.name().ok()?;
                 let rest = Vec::from_iter(paths.iter().map(|path| below(path, &name)));
-                // Protobuf's `Any` of an unknown type, and the branches of an Avro union.
                 is_any |= normalized(&name).eq("typeurl".chars());
                 if name == "value" && self.scanner.peek() == Some(b'"') {
                     let start = self.scanner.position();
                     packed = Some(start..start + self.scanner.clone().skip().ok()?.len());
                 }
+                // `string` and `bytes` are branches of an Avro union, and stand for the member above them.
                 let is_packed = is_opaque && matches!(&*name, "string" | "bytes");
+                // A member that has taken a step of a path is opaque: if it is a string, it may encode the rest.
                 self.value(&rest, is_packed || rest.iter().zip(paths).any(|(rest, path)| rest.len() < path.len()))?;
             }
             has_more = self.scanner.more(close).ok()?;
@@ -300,6 +332,8 @@ impl Search<'_> {
 /// several.
 fn below<'a>(path: &'a [String], name: &str) -> &'a [String] {
     name.split(['.', '[', ']']).fold(path, |path, piece| {
+        // A piece takes as many steps as it spells together, or none. Unnamed Protobuf fields could be any field, so
+        // they take all.
         let spells = |count: &usize| normalized(piece).eq(path[..*count].iter().flat_map(|step| step.chars()));
         &path[if UNNAMED.contains(&piece) { path.len() } else { (1..=path.len()).find(spells).unwrap_or(0) }..]
     })

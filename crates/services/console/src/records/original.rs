@@ -39,6 +39,8 @@ impl Identity {
         }
     }
 
+    /// Returns how the record `found` at the letter's offset differs from the original, or `None` if nothing shows a
+    /// difference. `topic_ids` are the ids that its topic has or had.
     /// `content` is the hash of the record, if it is comparable.
     fn mismatch(&self, found: &ConsumerRecord, content: Option<u64>, topic_ids: Option<&[Uuid]>) -> Option<Mismatch> {
         if self.topic_id.zip(topic_ids).is_some_and(|(id, ids)| !ids.contains(&id)) {
@@ -85,7 +87,9 @@ pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>)
     }
 }
 
+/// Reads the originals of the letters that name `topic`, and sets their `is_gone` and `warning`.
 async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLetter]) -> Result<(), Error> {
+    // An empty form and the default scope mean automatic decoding, and all offsets of all partitions.
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::of(context, topic, &mut Form::default()))?;
     let extent = source.extent(Scope::default()).await?;
     let ids = topic_ids(&source.admin, topic).await;
@@ -108,7 +112,7 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
 
     while let Some(event) = reader.next().await {
         let Event::Record(found) = event else { continue };
-        // A letter and its original can have different masks.
+        // A letter and its original can have different masks, so the content is compared only if none applies.
         let is_comparable = source.view.scope.is_none() && !reader.has_masked;
         let content = is_comparable.then(|| hash([&found.key, &found.value]));
         let position = (Some(found.partition.partition), Some(found.offset));

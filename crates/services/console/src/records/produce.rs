@@ -39,6 +39,7 @@ pub(super) struct Page {
 impl Page {
     pub(super) fn new(context: &Context, form: Form) -> Page {
         let topic = context.name("topic").to_owned();
+        // Unless the form names one, each part's subject is the default `TOPIC-key` or `TOPIC-value`.
         let form = PARTS.iter().fold(form, |form, part| form.or(&format!("{part}_subject"), format!("{topic}-{part}")));
         Page { topic, has_registry: context.config().registry_url.is_some(), verdict: None, form }
     }
@@ -56,9 +57,12 @@ impl Page {
 /// Starts with a sample for each part whose subject exists.
 pub(super) async fn show(context: Context) -> Outcome {
     let mut page = Page::new(&context, Form::default());
+    // This fails if the topic does not exist, or the user may not describe it.
     source::partitions(&context.admin(), &page.topic).await?;
     if let Some(registry) = context.registry()? {
-        let subjects = context.partial("The topic's subjects", registry.subjects(Some(&page.topic), false).await);
+        let include_deleted = false;
+        let listed = registry.subjects(Some(&page.topic), include_deleted).await;
+        let subjects = context.partial("The topic's subjects", listed);
         for part in PARTS {
             if subjects.iter().flatten().any(|subject| *subject == format!("{}-{part}", page.topic)) {
                 fill_sample(&context, &registry, &mut page.form, part).await;
@@ -68,6 +72,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Puts a sample of the schema into the form's key or value, as `part` says, and selects the encoding with a schema.
 async fn fill_sample(context: &Context, registry: &Client, form: &mut Form, part: &str) {
     form.set(&format!("{part}_encoding"), "schema");
     let Some(writer) = writer(context, registry, form, part).await else { return };
@@ -86,7 +91,9 @@ pub(super) async fn submit(context: Context) -> Outcome {
     process(context, true).await
 }
 
+/// Encodes the form's record, and with `sends` also produces it. If it was not sent, the form is shown again.
 async fn process(context: Context, sends: bool) -> Outcome {
+    // The slot limits how many pages of records the node handles at once.
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let Page { topic, mut form, .. } = Page::new(&context, context.form());
     let partition_count = source::partitions(&context.admin(), &topic).await?.len();
@@ -100,6 +107,7 @@ async fn process(context: Context, sends: bool) -> Outcome {
     source::check_partition(partition, partition_count).unwrap_or_else(|error| form.reject("partition", error));
 
     let mut warnings = String::new();
+    // An empty field is a null key, unless the user has chosen an empty one.
     let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") {
         None
     } else {
@@ -121,10 +129,12 @@ async fn process(context: Context, sends: bool) -> Outcome {
     let value = value.as_deref();
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
 
-    // The page sends the warnings that it has shown.
+    // The page returns the warnings that it has shown in the hidden field `warned`. New ones stop the record once. A
+    // request without that field is not stopped.
     if sends && !warnings.is_empty() && form.fields().any(|(field, shown)| field == "warned" && shown != warnings) {
         form.fail(format!("Nothing was sent.{warnings} Produce again to accept this."));
     }
+    // The warnings count as shown if the verdict or the error of the whole form, whose field name is empty, has them.
     form.set("warned", if form.is_valid() || form.error("").is_some() { &warnings } else { "" });
     if sends && let Some(redirect) = send(&context, &mut form, record, &warnings).await? {
         return Ok(redirect);
@@ -142,6 +152,7 @@ async fn writer(context: &Context, registry: &Client, form: &mut Form, part: &st
     options.subject = SubjectStrategy::Fixed(form.get(&subject).to_owned());
     options.selection = form.number(&format!("{part}_schema_id")).map_or(Selection::Latest, Selection::Id);
     options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|name| !name.is_empty());
+    // The `None` is a schema of the caller's own. Without one, the encoder fetches the selected schema.
     let writer = Encoder::new(registry.clone(), options).fetch(context.name("topic"), None).await;
     writer.inspect_err(|error| form.reject(&subject, error)).ok()
 }
@@ -167,6 +178,7 @@ async fn encode(
         ("schema", Some(registry)) => {
             let Some(writer) = writer(context, &registry, form, part).await else { return Ok(None) };
             let mut bytes = Vec::new();
+            // A loss is a value that the encoding has changed to fit the schema.
             let (encoded, losses) = Losses::of(|| writer.encode_json(&text, &mut bytes));
             warnings.extend(losses.map(|loss| format!(" Warning: in the {part}, {loss}.")));
             encoded.map(|()| bytes).map_err(|error| error.to_string())
@@ -183,6 +195,7 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
 type Header = (String, Option<Vec<u8>>);
 
 /// With `is_escaped`, names and values are percent-encoded, and a name alone has a null value.
+/// Each line has one header as `name=value`. The error names the first line that does not.
 pub(super) fn parse_headers(lines: &str, is_escaped: bool) -> Result<Vec<Header>, String> {
     let header = |line: &str| {
         let (name, value) =
@@ -212,7 +225,7 @@ pub(super) async fn send(
     if !form.is_valid() {
         return Ok(None);
     }
-    // A producer would create a missing topic.
+    // A producer would create a missing topic, so the topic is described first.
     match source::partitions(&context.admin(), record.topic).await.map_err(Error::from) {
         Ok(all) => {
             source::check_partition(record.partition, all.len()).unwrap_or_else(|error| form.reject("partition", error))
@@ -222,18 +235,22 @@ pub(super) async fn send(
     if !form.is_valid() {
         return Ok(None);
     }
+
     let mut config = ProducerConfig::new(context.client_config()).linger(Duration::ZERO);
     config.client.request_timeout = config.client.request_timeout.min(SEND_TIMEOUT);
     config.max_block = SEND_TIMEOUT;
     config.delivery_timeout = SEND_TIMEOUT;
     // With idempotence, a missing Write permission would be reported as a missing permission on the cluster.
     config.idempotence = false;
+    // Without idempotence, a retry could write the record twice.
     config.retries = 0;
     config.max_request_size = MAX_RECORD_BYTES;
+
     let RecordMetadata { partition, offset, .. } = match deliver(Producer::new(config)?, record).await {
         Ok(metadata) => metadata,
         Err(error) => return fail(form, Error::of_kafka(error.code(), error.to_string())).map(|()| None),
     };
+
     let list = super::path(record.topic);
     let number = partition.partition;
     let link = offset.map_or_else(|| list.clone(), |offset| format!("{list}/{number}/{offset}"));
@@ -251,6 +268,7 @@ fn fail(form: &mut Form, error: Error) -> Result<(), Error> {
     Ok(())
 }
 
+/// The first wait ends when the producer has accepted the record, and the second when the broker has acknowledged it.
 async fn deliver(producer: Producer, record: ProducerRecord<'_>) -> Result<RecordMetadata, SendError> {
     producer.send(record).await?.await
 }

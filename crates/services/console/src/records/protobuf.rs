@@ -36,10 +36,12 @@ pub(super) struct Uploads(Mutex<VecDeque<(String, Schema, usize)>>);
 
 impl Uploads {
     /// A decoder's name is `HASH.MESSAGE`.
+    /// Returns its codec, or `None` if the node does not have that upload or that message.
     pub(super) fn codec(&self, decoder: &str) -> Option<Codec> {
         let (hash, message) = decoder.split_once('.')?;
         let mut uploads = self.0.lock();
         let index = uploads.iter().position(|(known, ..)| known == hash)?;
+        // This moves the upload to the front, as the most recently used.
         uploads.make_contiguous()[..=index].rotate_right(1);
         Codec::new(&uploads[0].1, Some(message)).ok()
     }
@@ -68,6 +70,7 @@ impl Uploads {
 
         let imported: Vec<String> = files.iter().flat_map(|file| imports(&file.text)).collect();
         let short_name = message.and_then(|name| name.rsplit('.').next()).unwrap_or_default();
+        // The main file sorts last: one that defines the message, else one that no other imports, and then by name.
         files.sort_by_cached_key(|file| {
             let defines = ["{", " ", "\n"].iter().any(|end| file.text.contains(&format!("message {short_name}{end}")));
             (defines, !imported.iter().any(|path| is_named(path, file)), file.name.clone())
@@ -81,6 +84,7 @@ impl Uploads {
         })?;
         let codec = Codec::new(&schema, message).map_err(|error| error.to_string())?;
 
+        // The first 16 bytes of the digest name the upload, as hex without the spaces of `row::hex`.
         let texts: Vec<&str> = references.iter().chain([&main]).map(|file| file.text.as_str()).collect();
         let hash = row::hex(&digest(&SHA256, texts.join("\0").as_bytes()).as_ref()[..16]).replace(' ', "");
 
@@ -107,6 +111,7 @@ fn invisible(file: &ResolvedReference) -> Option<String> {
     })
 }
 
+/// The paths in the `import` statements of a `.proto` text.
 fn imports(text: &str) -> Vec<String> {
     static IMPORT: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r#"import\s*(?:public|weak)?\s*["']([^"']+)"#).expect("a constant pattern"));
@@ -114,6 +119,7 @@ fn imports(text: &str) -> Vec<String> {
 }
 
 /// A browser sends a file's name without its directory.
+/// So an import matches a file by its last segment. Google's well-known types never match an upload.
 fn is_named(path: &str, file: &ResolvedReference) -> bool {
     path.rsplit('/').next() == Some(file.name.as_str()) && !path.starts_with("google/protobuf/")
 }
@@ -141,6 +147,7 @@ struct Page {
 impl Page {
     async fn load(context: &Context) -> Result<Page, crate::frame::Error> {
         let topic = context.name("topic").to_owned();
+        // This fails if the topic does not exist, or the user may not describe it.
         source::partitions(&context.admin(), &topic).await?;
         Ok(Page { topic, list: Query::read(context, &mut context.form()).link, form: context.form() })
     }
@@ -152,6 +159,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 
 /// The page's script sends each file as a field `file:NAME`. The field `file:` is pasted text.
 pub(super) async fn upload(context: Context) -> Outcome {
+    // The slot limits how many pages of records the node handles at once. The blocking task keeps it, because that runs
+    // on if the browser leaves.
     let slot = slots::acquire(&context, Kind::Page).await?;
     let mut page = Page::load(&context).await?;
     let files = page.form.fields().filter(|(_, text)| !text.trim().is_empty()).filter_map(|(field, text)| {
@@ -166,6 +175,7 @@ pub(super) async fn upload(context: Context) -> Outcome {
     });
     match added.await.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(decoder) => {
+            // The user returns to the list, with the new decoder for the keys or for the values.
             context.redirect(page.list.with(DECODER_FIELDS[usize::from(page.form.get("part") != "key")], decoder), "")
         }
         Err(error) => {

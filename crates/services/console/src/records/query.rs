@@ -87,9 +87,11 @@ impl Query {
 
     /// The query of a request that has no form to show errors in, with the offsets that it covers.
     pub(super) async fn resolve(context: &Context) -> Result<(Query, Source, Extent), Error> {
+        // The masks of dead letters depend on the connectors' configurations, which this reads.
         super::mask_scope::learn(context).await;
         let mut form = context.form();
         let query = Query::read(context, &mut form);
+        // The empty name stands for an error of the form as a whole.
         if let Some((field, error)) = FIELDS.iter().chain(&[""]).find_map(|field| Some((field, form.error(field)?))) {
             return Err(Error::invalid(format!("{field} {error}").trim_start()));
         }
@@ -118,6 +120,8 @@ impl Query {
 
     /// Where the first page starts in a partition with these offsets.
     pub(super) fn origin(&self, offsets: &std::ops::Range<Offset>) -> Offset {
+        // The origin is a boundary between two offsets. Going back, it lies after the chosen offset, so that the page
+        // includes that record.
         let origin = match self.order {
             Direction::Older => self.offset.map_or(offsets.end, |offset| offset.saturating_add(1)),
             Direction::Newer => self.offset.unwrap_or(offsets.start),
@@ -126,13 +130,16 @@ impl Query {
     }
 }
 
+/// A warning about a valid time that is probably a mistake, such as one in the future.
 /// A range may well end in the future.
+/// So `until` gets none for that.
 fn doubt(field: &str, typed: &str, time_ms: i64) -> Option<String> {
     let now_ms = runtime::Clock::system().now_ms();
     let doubt = health::doubts::time(typed, time_ms, now_ms)?;
     (field == "since" || time_ms < now_ms).then(|| format!("{doubt}."))
 }
 
+/// The time in a field, in milliseconds since 1970. `None` if the field is empty, or is rejected.
 fn read_time(form: &mut Form, field: &str) -> Option<i64> {
     let time = time::parse(form.get(field));
     if time.is_none() && !form.get(field).is_empty() {
@@ -143,6 +150,7 @@ fn read_time(form: &mut Form, field: &str) -> Option<i64> {
 
 fn read_filter(form: &mut Form) -> Filter {
     let mut filter = Filter::default();
+    // The filter numbers the key 0 and the value 1.
     for (part, field) in ["key", "value"].into_iter().enumerate().filter(|(_, field)| !form.get(field).is_empty()) {
         filter.require_text(part, form.get(field));
     }
@@ -157,6 +165,7 @@ fn read_filter(form: &mut Form) -> Filter {
     filter
 }
 
+/// The cursor in the parameter `before` or `after`, which has an offset for each partition. `None` for the first page.
 fn read_paging(form: &mut Form) -> Option<(Direction, Cursor)> {
     let parameters = [(Direction::Older, "before"), (Direction::Newer, "after")];
     let (direction, field) = parameters.into_iter().find(|(_, field)| !form.get(field).is_empty())?;

@@ -10,8 +10,12 @@ use super::reader::Masks;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
+/// Returns a function that creates the masks for each topic that the query reads. They hide Connect's secrets, and the
+/// fields that the masking rules name for this user.
 pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<topic_sql::Masks, Error> {
+    // The masks of dead letters depend on the connectors' configurations, which this reads.
     mask_scope::learn(context).await;
+    // The topic is not known yet. `for_topic` sets it below.
     let scope = Scope::of(context, "");
     let secrets = RecordMasker::new(context);
     let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });

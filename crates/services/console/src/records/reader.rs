@@ -21,6 +21,7 @@ pub(super) struct Masks {
 impl Masks {
     /// Returns whether the record has changed.
     pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> bool {
+        // The futures are boxed to keep this one small, because it is created for every record.
         let mut has_changed = RecordMasker::may_have_secrets(record) && Box::pin(self.secrets.mask(record)).await;
         if let Some(fields) = &mut self.fields {
             has_changed |= Box::pin(fields.apply(record)).await;

@@ -45,7 +45,9 @@ struct ShownHeader {
 }
 
 impl Page {
+    /// `has_masks` says whether the reader has hidden anything in the record.
     async fn new(source: &Source, record: &ConsumerRecord, has_masks: bool, form: Form) -> Page {
+        // The mark says whether the record's transaction is aborted or still open.
         let mark = Transactions::default().mark(source, record).await;
         let show = |bytes: Option<&[u8]>| Shown::new(bytes, &Decoded::default(), Detail::HEADER);
         let headers = record.headers.iter().take(MAX_SHOWN_HEADERS);
@@ -72,6 +74,7 @@ impl Page {
         !self.is_masked && self.row.dead_letter.as_ref().is_none_or(|letter| letter.group.is_none())
     }
 
+    /// The sentence that explains a null value.
     fn null_value(&self) -> &'static str {
         match &self.row.dead_letter {
             Some(letter) if !letter.has_copy => "The dead letter has no copy of the value. The original record has it.",
@@ -89,10 +92,13 @@ impl Page {
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
+    // The slot limits how many pages of records the node reads at once.
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let (source, record, has_masks) = read(&context).await?;
     let mut page = Page::new(&source, &record, has_masks, Form::default()).await;
+    // For a dead letter, this checks that its offset in the source topic still holds the original.
     super::original::verify(&context, Vec::from_iter(page.row.dead_letter.as_deref_mut())).await;
+    // The page links to the letter's share group only if the user can open it.
     let group = page.row.dead_letter.as_ref().and_then(|letter| letter.group.clone());
     page.pages = Pages::find(&context, Default::default(), group.into_iter().collect()).await;
     context.page(&page.title(), &page)
@@ -119,6 +125,7 @@ pub(super) async fn resend(context: Context) -> Outcome {
     let mut form = context.form();
     let topic = form.required("topic");
     let partition = form.number("partition");
+    // By default a copy in the same topic keeps its partition. In another topic, the producer chooses.
     let partition = partition.or((topic == *source.topic).then_some(record.partition.partition));
     let headers =
         record.headers.iter().map(|header| Some((str::from_utf8(&header.key).ok()?, header.value.as_deref())));
@@ -129,9 +136,12 @@ pub(super) async fn resend(context: Context) -> Outcome {
     let key = record.key.as_deref();
     let value = record.value.as_deref();
     let copy = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
-    if let Some(redirect) = produce::send(&context, &mut form, copy, "").await? {
+    let no_warnings = "";
+    if let Some(redirect) = produce::send(&context, &mut form, copy, no_warnings).await? {
         return Ok(redirect);
     }
+
+    // The record was not sent, and the form has the error. `read_unmasked` has shown that nothing in it is masked.
     let page = Page::new(&source, &record, false, form).await;
     context.rejected(&page.title(), &page)
 }
@@ -154,15 +164,18 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
     };
 
+    // The masks of dead letters depend on the connectors' configurations, which this reads.
     super::mask_scope::learn(context).await;
     let mut form = context.form();
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::read(context, &mut form))?;
+    // A decoder that the node does not know is only a notice, and the record is decoded automatically.
     for error in DECODER_FIELDS.iter().filter_map(|field| form.error(field)) {
         context.missing(error);
     }
 
     let extent = source.extent(Scope { partition: Some(partition), ..Scope::default() }).await?;
     source::check_partition(Some(partition), extent.partition_count).map_err(Error::not_found)?;
+    // A partition that exists has no range if its offsets could not be read.
     let Some(offsets) = extent.ranges.get(&partition) else {
         return Err(Error::unavailable(extent.failures.sentences().concat()));
     };

@@ -57,16 +57,20 @@ pub(super) struct Pager {
     query: Query,
     extent: Extent,
     direction: Direction,
+    /// The boundary in each partition at which the scan starts.
     start: Cursor,
     total_offsets: u64,
     pub(super) scan: Scan,
 }
 
 impl Pager {
+    /// Prepares the scan from the query's cursor, or from its origin for the first page. `extent` has each partition's
+    /// offsets.
     pub(super) fn new(source: Source, mut query: Query, extent: Extent) -> Pager {
         let (direction, mut start) = query.paging.take().unwrap_or((query.order, Cursor::new()));
         // An unavailable partition keeps its position for later pages.
         start.retain(|partition, _| extent.ranges.contains_key(partition) || extent.failures.0.contains_key(partition));
+        // A cursor from an old link may lie outside the log, so it is clamped.
         let ranges = extent.ranges.iter().map(|(partition, offsets)| {
             let at = start.entry(*partition).or_insert_with(|| query.origin(offsets));
             *at = (*at).clamp(offsets.start, offsets.end);
@@ -80,17 +84,24 @@ impl Pager {
     }
 
     /// What the scan has found so far.
+    /// `is_complete` says whether the scan has filled the page or reached the end.
     pub(super) async fn results(&mut self, is_complete: bool) -> Result<Results, Error> {
         let mut rows = self.scan.rows().await;
+        // A missing Read permission fails the page. Other failures are warnings.
         self.scan.failures.check_access()?;
+        // A dead letter whose original is deleted gets no link to it.
         super::original::mark_gone(&self.admin, &mut rows).await;
+        // The scan for a previous page runs against the order of the list.
         if self.direction != self.query.order {
             rows.reverse();
         }
+
+        // A partition that the scan could not read stays at its start.
         let mut end = self.start.clone();
         end.extend(self.scan.cursor());
         let mut warnings = self.scan.warnings();
         warnings.extend_from_slice(&self.query.doubts);
+
         let [lower, upper] = if self.direction == Direction::Older { [&end, &self.start] } else { [&self.start, &end] };
         let older = self.link(Direction::Older, lower, &mut warnings);
         let newer = self.link(Direction::Newer, upper, &mut warnings);
@@ -118,6 +129,7 @@ impl Pager {
     /// The link to the records beyond a cursor, if there are any.
     fn link(&self, direction: Direction, cursor: &Cursor, warnings: &mut Vec<String>) -> Option<Link> {
         let ranges = &self.extent.ranges;
+        // This returns `None` if every partition's cursor is at its edge.
         ranges.iter().find(|(partition, offsets)| {
             let edge = if direction == Direction::Older { offsets.start } else { offsets.end };
             cursor.get(partition) != Some(&edge)

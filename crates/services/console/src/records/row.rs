@@ -64,8 +64,11 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// A row for a list, with short cells that unfold and with the chosen columns. `parts` are the decoded key and
+    /// value, and `transaction` is the state of the record's transaction unless that is committed.
     pub(super) fn new(record: &ConsumerRecord, transaction: Mark, parts: &[Decoded; 2], view: &View) -> Row {
         let mut row = Row::with(record, transaction, parts, Detail::CELL);
+        // `or` gives the decoded text, or else the record's own bytes.
         let parts = [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())];
         row.key.unfold(parts[0].unwrap_or_default());
         row.value.unfold(parts[1].unwrap_or_default());
@@ -81,6 +84,7 @@ impl Row {
         row
     }
 
+    /// A row with this much of the key and the value, and without columns.
     pub(super) fn with(record: &ConsumerRecord, transaction: Mark, [key, value]: &[Decoded; 2], detail: Detail) -> Row {
         Row {
             partition: record.partition.partition,
@@ -128,6 +132,7 @@ fn header_preview(record: &ConsumerRecord) -> String {
 
 /// Replaces what a browser would not show, so that two keys that differ also look different.
 fn visible(text: &str) -> String {
+    // Only leading and trailing spaces are replaced.
     let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
     let mut shown = String::new();
     for (at, character) in text.char_indices() {
@@ -138,6 +143,7 @@ fn visible(text: &str) -> String {
             '\r' => shown.push('␍'),
             '\t' => shown.push('⇥'),
             ESCAPE => shown.push('␛'),
+            // These are control characters, no-break spaces, the soft hyphen, and zero-width and directional marks.
             '\u{7f}'..='\u{a0}'
             | '\u{ad}'
             | '\u{200b}'
@@ -177,6 +183,7 @@ pub(super) struct Shown {
 }
 
 impl Shown {
+    /// Shows the decoded form of `raw` if there is one, and otherwise the bytes themselves, as text or as hex.
     pub(super) fn new(raw: Option<&[u8]>, decoded: &Decoded, detail: Detail) -> Shown {
         let (Some(raw), Some(bytes)) = (raw, decoded.or(raw)) else {
             return Shown { format: "null", ..Shown::default() };
@@ -205,6 +212,7 @@ impl Shown {
         shown
     }
 
+    /// Sets `unfolded` if there is more to show than the cell has: JSON, a truncated text, or several lines.
     fn unfold(&mut self, bytes: &[u8]) {
         let unfolds = |text: &&str| self.is_json || self.is_truncated || text.trim_end().contains('\n');
         let Some(text) = readable(bytes).ok().filter(unfolds) else { return };
@@ -232,6 +240,7 @@ impl Shown {
         self.text.replace(ESCAPE, "␛")
     }
 
+    /// Whether a schema or a chosen decoder has produced the text.
     pub(super) fn is_decoded(&self) -> bool {
         !matches!(self.format, "null" | "text" | "JSON" | "binary")
     }
@@ -269,6 +278,7 @@ impl Shown {
 /// The bytes as an integer, and also as a float if that has a usual magnitude.
 fn number(bytes: &[u8]) -> Option<String> {
     let bits = bytes.len() * 8;
+    // `integer` accepts only the sizes of Kafka's serializers for numbers.
     let integer = format!("int{bits} {}", integer(bytes)?);
     let float = match (bytes.try_into().map(f32::from_be_bytes), bytes.try_into().map(f64::from_be_bytes)) {
         (Ok(float), _) if (1e-6..1e9).contains(&float.abs()) => float.to_string(),
@@ -292,6 +302,8 @@ pub(super) fn can_indent(json: &str) -> bool {
     let mut spaces = 0;
     for byte in json.bytes() {
         let depth = nesting.depth();
+        // `advance` returns whether the byte is outside a string. Each level indents by two spaces. A comma starts one
+        // line, and a bracket two: one after it and one for its closing bracket.
         match (nesting.advance(byte), byte) {
             (true, b'{' | b'[') => spaces += 4 * depth,
             (true, b',') => spaces += 2 * depth,
@@ -318,6 +330,7 @@ fn hex_dump(bytes: &[u8]) -> String {
         let ascii: String =
             line.iter().map(|byte| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '.' }).collect();
         // Writing to a string cannot fail.
+        // A full line of hex takes 47 characters, so the ASCII of a shorter last line stays aligned.
         let _ = writeln!(dump, "{:04x}  {:<47}  {ascii}", index * BYTES_PER_DUMP_LINE, hex(line));
     }
     dump

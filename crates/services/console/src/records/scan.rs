@@ -39,6 +39,7 @@ pub(super) enum Direction {
 impl Direction {
     /// Maps offsets and timestamps to numbers that ascend in this direction, and back.
     fn rank(self, number: i64) -> i64 {
+        // The bitwise complement reverses the order. Unlike negation it cannot overflow.
         if self == Direction::Newer { number } else { !number }
     }
 }
@@ -59,9 +60,11 @@ impl Matcher {
         Matcher { filter, scope, decoding: source.decoding(), records: 0, bytes: 0, undecoded: None }
     }
 
+    /// Whether the record passes the filter. It decodes only the parts that the filter reads.
     pub(super) async fn accepts(&mut self, record: &ConsumerRecord) -> bool {
         self.records += 1;
         self.bytes += reader::size(record) as u64;
+        // Timestamps need not ascend, so older records can follow the offset at which the scope starts.
         if self.scope.since_ms.is_some_and(|since_ms| record.timestamp_ms < since_ms) {
             return false;
         }
@@ -71,6 +74,7 @@ impl Matcher {
                 self.undecoded.get_or_insert_with(|| (0, reason.clone())).0 += 1;
             }
         }
+        // `or` gives the decoded JSON, or else the record's own bytes.
         self.filter.accepts(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())])
     }
 
@@ -135,10 +139,12 @@ impl Scan {
         direction: Direction,
         limit: usize,
     ) -> Scan {
-        let busy = ranges.values().filter(|range| !range.is_empty()).count().max(1);
+        let nonempty_partitions = ranges.values().filter(|range| !range.is_empty()).count().max(1);
+        // Without a filter every record matches. The first windows then hold about four pages together, and none more
+        // than one.
         let first_length = match matcher.filter.is_empty() {
-            true => (4 * limit).div_ceil(busy).min(limit),
-            false => FIRST_SEARCH_RECORDS.div_ceil(busy),
+            true => (4 * limit).div_ceil(nonempty_partitions).min(limit),
+            false => FIRST_SEARCH_RECORDS.div_ceil(nonempty_partitions),
         };
         let mut reader = source.reader();
         let mut lanes = BTreeMap::new();
@@ -172,9 +178,12 @@ impl Scan {
         true
     }
 
+    /// Adds a record to its partition's current window. A window's records arrive in ascending order in either
+    /// direction.
     fn note(&mut self, record: &ConsumerRecord, is_match: bool) {
         let Some(Lane { window, .. }) = self.lanes.get_mut(&record.partition.partition) else { return };
         window.bytes += reader::size(record);
+        // The farthest record is the last one when going forwards, and the first one when going back.
         if self.direction == Direction::Newer || window.far_timestamp.is_none() {
             window.far_timestamp = Some(record.timestamp_ms);
         }
@@ -189,17 +198,22 @@ impl Scan {
         }
     }
 
+    /// Merges the matches of a partition's finished window into the page, and opens its next window if that could still
+    /// add one.
     fn finish_window(&mut self, partition: i32) {
         let direction = self.direction;
         let Some(lane) = self.lanes.get_mut(&partition) else { return };
         self.hits.extend(lane.close_window(partition, direction));
+        // The matches that rank last leave the page. Their partitions remember where the next page must start.
         while self.hits.len() > self.limit {
             let Some(dropped) = self.hits.pop_last() else { break };
             if let Some(Lane { first_dropped, .. }) = self.lanes.get_mut(&dropped.partition) {
                 *first_dropped = Some(first_dropped.map_or(dropped.offset, |first| first.min(dropped.offset)));
             }
         }
+
         let Some(lane) = self.lanes.get_mut(&partition) else { return };
+        // No unread record of the partition can rank better than its next offset with its highest time so far.
         let next = if direction == Direction::Newer { lane.unread.start } else { lane.unread.end - 1 };
         let best_possible = Hit { time: lane.time, partition, offset: direction.rank(next) };
         if self.hits.len() < self.limit || self.hits.last().is_some_and(|last| best_possible < *last) {
@@ -241,9 +255,11 @@ impl Scan {
         for (partition, offset) in wanted.iter().filter(|position| !self.rows.contains_key(position)) {
             missing.entry(*partition).or_default().push(*offset..offset + 1);
         }
+
         let mut reader = self.source.reader();
         let mut transactions = Transactions::default();
         for (partition, mut ranges) in missing {
+            // The reader needs ascending ranges.
             if self.direction == Direction::Older {
                 ranges.reverse();
             }
@@ -252,6 +268,8 @@ impl Scan {
         while let Some(event) = reader.next().await {
             match event {
                 Event::Record(record) => {
+                    // The mark says whether the record's transaction is aborted or still open. `[true; 2]` decodes both
+                    // the key and the value.
                     let mark = transactions.mark(&self.source, &record).await;
                     let row = Row::new(
                         &record,
@@ -270,14 +288,18 @@ impl Scan {
 }
 
 impl Lane {
+    /// Where the next page starts in this partition: at the first match that did not fit, or else at the unread
+    /// offsets.
     fn boundary(&self, direction: Direction) -> Offset {
         match (direction, self.first_dropped) {
+            // Going back, a page has the offsets below its boundary, so that lies one above the match.
             (Direction::Older, Some(dropped)) => direction.rank(dropped) + 1,
             (Direction::Older, None) => self.unread.end,
             (Direction::Newer, dropped) => dropped.unwrap_or(self.unread.start),
         }
     }
 
+    /// Selects the next window: the unread offsets that are nearest to the cursor.
     fn open_window(&mut self, direction: Direction) -> Range<Offset> {
         let Range { start, end } = self.unread;
         self.window.offsets = match direction {
@@ -288,6 +310,7 @@ impl Lane {
     }
 
     /// Returns the matches of the window.
+    /// Its offsets then count as read.
     fn close_window(&mut self, partition: i32, direction: Direction) -> Vec<Hit> {
         let mut window = std::mem::take(&mut self.window);
         match direction {
@@ -300,11 +323,13 @@ impl Lane {
         if window.bytes < FULL_WINDOW_BYTES {
             self.window_length = self.window_length.saturating_mul(WINDOW_GROWTH);
         }
+        // A match ranks no better than those before it in its partition, so the merge by time keeps their order.
         let mut hits = Vec::new();
         for (offset, timestamp) in window.matches {
             self.time = self.time.max(direction.rank(timestamp));
             hits.push(Hit { time: self.time, partition, offset: direction.rank(offset) });
         }
+        // The window's far end counts even if it did not match, so that a partition without matches is left alone too.
         self.time = self.time.max(window.far_timestamp.map_or(i64::MIN, |timestamp| direction.rank(timestamp)));
         hits
     }

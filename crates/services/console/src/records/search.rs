@@ -36,6 +36,8 @@ impl Mode {
 /// The results so far, and whether they are the last.
 type Snapshot = (Results, bool);
 
+/// Starts the search on one of the node's slots for searches. The stream has a snapshot after each interval, or with
+/// `Mode::Waiting` only the last.
 pub(super) async fn start(
     context: &Context,
     source: Source,
@@ -48,6 +50,8 @@ pub(super) async fn start(
             let mut pager = Pager::new(source, query, extent);
             let deadline = Instant::now() + mode.time_limit();
             loop {
+                // The scan continues where its last run has stopped. It is complete when the page is full or nothing is
+                // left to read.
                 let is_complete = pager.scan.run(PROGRESS_INTERVAL).await;
                 let is_last = is_complete || Instant::now() >= deadline;
                 if is_last || mode == Mode::Streaming {

@@ -50,6 +50,8 @@ impl Default for Slots {
 }
 
 impl Slots {
+    /// The user's semaphore for one kind of work. The map's reference is weak, so it is forgotten once nobody holds or
+    /// awaits a permit.
     fn of_user(&self, user: &str, kind: Kind, limit: usize) -> Arc<Semaphore> {
         let mut users = self.of_users.lock();
         users.retain(|_, semaphore| semaphore.strong_count() > 0);
@@ -68,6 +70,8 @@ pub(crate) struct Slot {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
+/// Takes one of the user's slots, if there is a login, and then one of the node's. Fails with 503 if either stays
+/// taken.
 pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Slot, Error> {
     let slots = context.shared::<Slots>();
     let (limit, name) = LIMITS[kind as usize];
@@ -78,6 +82,7 @@ pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Slot, Error
     let mut permits = Vec::new();
     for (semaphore, owner, limit) in of_user.into_iter().chain([of_node]) {
         let Ok(Ok(permit)) = tokio::time::timeout(timeout, semaphore.acquire_owned()).await else {
+            // The error says who runs the other searches.
             let holders = if let Kind::Search = kind { holders::sentence(context).await } else { String::new() };
             return Err(Error::unavailable(format!(
                 "The limit of {limit} {name} for {owner} is reached.{holders} Try again later."
@@ -91,6 +96,7 @@ pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Slot, Error
 /// A query counts as a search. `activity` names the work in a sentence, and `subject` is its statement or its topic.
 pub(crate) async fn acquire_search(context: &Context, activity: &'static str, subject: &str) -> Result<Slot, Error> {
     let slot = acquire(context, Kind::Search).await?;
+    // The holding lists the work for users who get no slot.
     Ok(Slot { _holding: Some(Holding::start(context, activity, subject)), ..slot })
 }
 
@@ -118,21 +124,25 @@ pub(super) async fn spawn<T: Send + 'static>(
         Kind::Search => acquire_search(context, "a search or an export of records", &source.topic).await?,
         Kind::Page | Kind::Tail => acquire(context, kind).await?,
     };
+
     let client = context.client_config();
     let ended = context.ended();
     let timeout = context.config().timeout.max(REQUEST_TIMEOUT);
     let (sender, mut items) = mpsc::channel(1);
     let (finish, finished) = oneshot::channel();
+
     let work = move || -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let output = Output(sender);
             let run = async {
+                // The job gets a client of its own, whose connections belong to this thread's runtime.
                 let admin = Admin::new(AdminConfig::new(client).api_timeout(timeout))?;
                 job(Source { admin, ..source }, &output).await
             };
             let result = tokio::select! {
                 result = run => result,
                 () = ended.cancelled() => Err(Error::unavailable("The session has ended.")),
+                // The stream was dropped, so nobody waits for a result.
                 () = output.0.closed() => Ok(()),
             };
             drop(permit);
@@ -140,8 +150,12 @@ pub(super) async fn spawn<T: Send + 'static>(
             let _ = finish.send(result);
         })
     };
+
     start_thread("console-scan", Box::new(work))
         .map_err(|error| Error::unavailable(format!("Cannot start a thread for the scan: {error}")))?;
+
+    // After the items, the stream has the job's error if there is one. The result is missing if the thread has ended
+    // without sending it.
     let failure = stream::once(finished).filter_map(|result| {
         ready(result.unwrap_or_else(|_| Err(Error::unavailable("The scan failed. See the node's log."))).err().map(Err))
     });
@@ -162,5 +176,6 @@ pub(crate) fn start_thread(
             Err(error) => tracing::warn!(%error, "cannot start a scan"),
         }
     });
+    // Dropping the handle detaches the thread.
     thread.map(drop)
 }

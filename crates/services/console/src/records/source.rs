@@ -76,6 +76,7 @@ impl Failures {
 
 impl Source {
     /// The topic of a view.
+    /// This also adds the user's read of the topic to the cluster's history.
     pub(super) fn of(context: &Context, isolation: IsolationLevel, view: Arc<View>) -> Result<Source, Error> {
         context.report_read(&view.topic);
         let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
@@ -89,13 +90,17 @@ impl Source {
         })
     }
 
+    /// A reader without ranges, which hides Connect's secrets and the masked fields in each record.
     pub(super) fn reader(&self) -> Reader {
+        // Masking always decodes automatically, because a user who chooses the decoder would also choose the names of
+        // the fields.
         let decoding = || Decoding::new(self.registry.clone(), Default::default());
         let fields = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
         let ranges = record_filter::reader::Reader::new(self.admin.clone(), self.topic.clone(), self.isolation);
         Reader::new(ranges, Masks { secrets: self.masker.clone(), fields })
     }
 
+    /// The decoders that the view has chosen for showing and filtering records.
     pub(super) fn decoding(&self) -> Decoding {
         Decoding::new(self.registry.clone(), self.view.choices.clone())
     }
@@ -114,6 +119,9 @@ impl Source {
                 extent.failures.0.insert(partition.partition, AdminError::Invalid("there is no leader".to_owned()));
             }
         }
+
+        // The ranges start without limits, and each ListOffsets request narrows them. A search by time has no offset if
+        // no record is that recent: the end then stays, and the start moves to the end.
         self.narrow(&mut extent, OffsetSpec::Latest, |range, end| range.end = end.unwrap_or(0)).await;
         if let Some(until_ms) = scope.until_ms {
             let spec = OffsetSpec::Timestamp(until_ms.saturating_add(1));
@@ -124,6 +132,8 @@ impl Source {
         Ok(extent)
     }
 
+    /// Lists the offset `spec` of each partition whose range is not empty, and passes it to `apply`. A partition with
+    /// an error moves to the failures.
     async fn narrow(&self, extent: &mut Extent, spec: OffsetSpec, apply: fn(&mut Range<Offset>, Option<Offset>)) {
         let partitions = extent.ranges.iter().filter(|(_, range)| !range.is_empty());
         let specs: Vec<_> =

@@ -35,6 +35,7 @@ struct Round<'a> {
 
 /// The event stream for a query. A tail has no start, end or order to choose.
 pub(super) fn link(query: &Query) -> Link {
+    // An empty value removes a parameter.
     ["offset", "since", "until", "order"].into_iter().fold(query.link_to("tail"), |link, name| link.with(name, ""))
 }
 
@@ -46,20 +47,22 @@ pub(super) async fn events(context: Context) -> Outcome {
     Ok(search::respond(&context, events))
 }
 
+/// Runs the rounds until an error occurs or the job is dropped.
 async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Result<(), Error> {
     let scope = Scope { partition: query.scope.partition, ..Scope::default() };
+    // `seen` has the offset in each partition up to which the tail has come. A resumed tail gets it from the URL.
     let mut seen = query.paging.take().map(|(_, cursor)| cursor).unwrap_or_default();
     let mut matcher = Matcher::new(&source, query.filter.clone(), scope);
-    let mut partition_count = None;
-    let mut reported = None;
+    let mut initial_partition_count = None;
+    let mut reported_warnings = None;
 
     loop {
         let extent = source.extent(scope).await?;
-        let first_new = *partition_count.get_or_insert(extent.partition_count);
+        let first_added_partition = *initial_partition_count.get_or_insert(extent.partition_count);
         let ranges = extent.ranges.iter().map(|(partition, offsets)| {
             // A partition that was added during the tail is read from its start.
-            let default = if *partition as usize >= first_new { offsets.start } else { offsets.end };
-            let start = seen.get(partition).map_or(default, |seen| (*seen).clamp(offsets.start, offsets.end));
+            let default_start = if *partition as usize >= first_added_partition { offsets.start } else { offsets.end };
+            let start = seen.get(partition).map_or(default_start, |seen| (*seen).clamp(offsets.start, offsets.end));
             (*partition, start..offsets.end)
         });
 
@@ -72,21 +75,25 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
         }
 
         let mut rows = scan.rows().await;
+        // A dead letter whose original is deleted gets no link to it.
         super::original::mark_gone(&source.admin, &mut rows).await;
         let round = Round { view: &query.view, rows, skipped_offsets: scan.remaining() };
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
 
+        // Nothing is reported before the first round, so that round always sends an event.
         let warnings = Some(scan.warnings().join(" "));
-        if has_news || warnings != reported {
+        if has_news || warnings != reported_warnings {
             output.send(event(&round, &seen, warnings.as_deref())?).await;
         }
+        // The matcher is kept for its cached schemas and its counts.
         matcher = scan.matcher;
-        reported = warnings;
+        reported_warnings = warnings;
         tokio::time::sleep(ROUND_INTERVAL).await;
     }
 }
 
+/// The event of one round. Its cursor `after` is null if it is too long for a URL.
 fn event(round: &Round<'_>, seen: &Cursor, warning: Option<&str>) -> Result<Event, Error> {
     let after = Some(cursor::format(seen)).filter(|text| text.len() <= MAX_CURSOR_BYTES);
     let data = json!({"html": round.render()?, "after": after, "warning": warning});

@@ -18,6 +18,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "name");
     let mut topics = context.admin().list_topics().await?;
     let shows_internal = context.query("internal") == "true";
+    // The topics in which services such as Connect keep their state count as internal too.
     for topic in topics.iter_mut() {
         topic.is_internal |= context.config().service_topics.contains(&topic.name);
     }

@@ -26,13 +26,17 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
+    /// Returns the record's mark. It fetches only if the record lies outside the offsets that are known.
     pub(super) async fn mark(&mut self, source: &Source, record: &ConsumerRecord) -> Mark {
+        // At this level, the reader returns only committed and plain records.
         if source.isolation == IsolationLevel::ReadCommitted {
             return None;
         }
         if self.partition != record.partition.partition || !self.offsets.contains(&record.offset) {
             let partition = record.partition.partition;
             let offsets = record.offset..Offset::MAX;
+            // This state stays if `load` fails, so the later records of the partition are `unknown` without another
+            // attempt.
             *self = Transactions { partition, offsets, aborted: Vec::new(), others: Some("unknown") };
             // Boxed because this future is large, and an export marks every record.
             Box::pin(self.load(source, &record.partition)).await;
@@ -40,15 +44,18 @@ impl Transactions {
         if self.aborted.binary_search(&record.offset).is_ok() { Some("aborted") } else { self.others }
     }
 
+    /// Finds the aborted records from the start of `offsets` on, as far as one response reaches.
     /// Changes nothing if a request fails.
     async fn load(&mut self, source: &Source, partition: &TopicPartition) -> Option<()> {
         let start = self.offsets.start;
         let (committed, mut end) = read(source, partition, start, IsolationLevel::ReadCommitted).await?;
+        // A `read_committed` fetch cannot pass the last stable offset.
         if end == start {
             self.others = Some("pending");
             return Some(());
         }
-        // A record that is missing could also have been compacted since it was read.
+        // A record that is missing could also have been compacted since it was read. So it counts as aborted only if a
+        // `read_uncommitted` fetch still returns it.
         if (committed.len() as Offset) < end - start {
             let (all, all_end) = read(source, partition, start, IsolationLevel::ReadUncommitted).await?;
             self.aborted = all.into_iter().filter(|offset| committed.binary_search(offset).is_err()).collect();
@@ -61,6 +68,7 @@ impl Transactions {
 }
 
 /// The offsets of the records of one response, and the offset after them. That is `start` only at the end of the log.
+/// Returns `None` if a request fails, or if the responses stay empty.
 async fn read(
     source: &Source,
     partition: &TopicPartition,
@@ -76,7 +84,7 @@ async fn read(
         if records.next_offset() > start {
             return Some((offsets, records.next_offset()));
         }
-        // A throttled response is empty too.
+        // A throttled response is empty too, so the log's end decides whether to try again.
         let mut ends = source.admin.list_offsets(vec![(partition.clone(), OffsetSpec::Latest)], isolation).await;
         if ends.remove(partition)?.ok()?.offset? <= start {
             return Some((offsets, start));

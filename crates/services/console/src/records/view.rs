@@ -34,6 +34,8 @@ impl View {
     /// The same for another topic than that of the request's path.
     pub(super) fn of(context: &Context, topic: &str, form: &mut Form) -> Arc<View> {
         let mask = context.config().masking.mask(topic, context.principal());
+        // The reader has already decoded a masked key (0) or value (1), so the user's choice of decoder does not apply
+        // to it.
         let choices = [0, 1].map(|part| match mask.as_ref().is_some_and(|mask| mask.parts()[part]) {
             true => Choice::Masked,
             false => read_choice(context, form, DECODER_FIELDS[part]),
@@ -62,11 +64,13 @@ impl View {
     /// The decoders to choose from, with the messages of the uploaded files that are in use.
     pub(super) fn options(&self, context: &Context) -> Vec<(String, String)> {
         let mut messages = self.decoders.each_ref().map(|name| context.shared::<Uploads>().options(name)).to_vec();
+        // The key and the value may use the same file.
         messages.dedup();
         DECODERS.iter().map(|(name, label, _)| (name.to_string(), label.to_string())).chain(messages.concat()).collect()
     }
 }
 
+/// The built-in decoder or the uploaded Protobuf message that a field names. An unknown name is an error of the form.
 fn read_choice(context: &Context, form: &mut Form, field: &str) -> Choice {
     let built_in = DECODERS.iter().find(|(name, ..)| *name == form.get(field)).map(|(.., choice)| choice.clone());
     let choice = built_in.or_else(|| context.shared::<Uploads>().codec(form.get(field)).map(Choice::Protobuf));

@@ -37,14 +37,18 @@ struct Page {
 }
 
 impl Page {
+    /// Loads the subject's versions and its compatibility level. The subject need not exist yet.
     async fn new(context: &Context, registry: &Client, form: Form) -> Result<Page, Error> {
         let subject = context.name("subject");
+        let include_deleted = false;
         let (versions, level) =
-            tokio::join!(registry.versions(subject, false), super::level(context, registry, Some(subject)));
+            tokio::join!(registry.versions(subject, include_deleted), super::level(context, registry, Some(subject)));
+        let latest_version = None;
         let (versions, latest) = match versions {
             Err(formats::Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => (Vec::new(), None),
-            versions => (versions?, Some(registry.version(subject, None, false).await?)),
+            versions => (versions?, Some(registry.version(subject, latest_version, include_deleted).await?)),
         };
+
         let versions =
             versions.into_iter().rev().map(|version| (version.to_string(), format!("Version {version} only")));
         let targets =
@@ -66,15 +70,20 @@ impl Page {
     async fn check(&mut self, registry: &Client) -> Option<Definition> {
         let definition = read_definition(&mut self.form);
         let version = self.form.number("version");
+        // A form with errors is not sent to the registry.
         self.form.is_valid().then_some(())?;
-        match registry.check(&self.subject, version, &definition, false).await {
+        let normalize = false;
+        match registry.check(&self.subject, version, &definition, normalize).await {
             Ok(result) => (self.is_compatible, self.messages) = (Some(result.is_compatible), result.messages),
             Err(formats::Error::Registry { code: INVALID_SCHEMA, message, .. }) => self.form.reject("schema", message),
             Err(error) => self.form.fail(error),
         }
+
+        // Without a verdict there is no diff to show.
         self.is_compatible?;
         let old = self.latest.as_ref().map(|latest| super::readable(&latest.definition)).unwrap_or_default();
         self.lines = diff::lines(&old, &super::readable(&definition));
+        // The hash covers both sides of the diff, so `register` notices if either has changed.
         let checked = (old, definition.schema_type, &definition.schema, &definition.references);
         self.checked = BuildHasherDefault::<DefaultHasher>::default().hash_one(checked).to_string();
         self.is_compatible?.then_some(definition)
@@ -101,6 +110,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Checks the schema, and shows the verdict. It registers nothing.
 pub(super) async fn submit(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let mut page = Page::new(&context, &registry, context.form()).await?;
@@ -108,16 +118,18 @@ pub(super) async fn submit(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Checks the schema again, and registers it if it is compatible and is the one that the user has reviewed.
 pub(super) async fn register(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let mut page = Page::new(&context, &registry, context.form()).await?;
+    let normalize = false;
     match page.check(&registry).await {
         None => page.form.fail("Nothing was registered."),
         Some(_) if page.form.get("checked") != page.checked => {
             page.form
                 .fail("The schema or the subject has changed since the check. Review the diff, and register again.");
         }
-        Some(definition) => match registry.register(&page.subject, &definition, false).await {
+        Some(definition) => match registry.register(&page.subject, &definition, normalize).await {
             Ok(outcome) => {
                 return context.redirect(
                     super::path(&page.subject),
@@ -130,9 +142,11 @@ pub(super) async fn register(context: Context) -> Outcome {
     page.respond(&context)
 }
 
+/// Reads the schema with its type and its references, and records the errors in the form.
 fn read_definition(form: &mut Form) -> Definition {
     let schema_type =
         form.get("type").parse::<SchemaType>().inspect_err(|error| form.reject("type", error)).unwrap_or_default();
+    // This only records an error if the field is empty.
     form.required("schema");
     // The registry's messages have line numbers, so the text is not trimmed.
     let mut definition = Definition::new(schema_type, form.raw("schema").replace("\r\n", "\n"));
@@ -146,6 +160,7 @@ fn read_definition(form: &mut Form) -> Definition {
     definition
 }
 
+/// Parses `name=subject@version`. For the registry, the version -1 is the latest.
 fn parse_reference(line: &str) -> Option<Reference> {
     let (name, target) = line.split_once('=')?;
     let (subject, version) = target.rsplit_once('@')?;

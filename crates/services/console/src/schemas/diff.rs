@@ -52,21 +52,25 @@ impl Page {
 pub(super) async fn show(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
-    let mut versions = registry.versions(subject, false).await?;
+    let include_deleted = false;
+    let mut versions = registry.versions(subject, include_deleted).await?;
     versions.sort_unstable();
-    let new = registry.version(subject, super::version_parameter(&context, "to")?, false).await?;
+    let new = registry.version(subject, super::version_parameter(&context, "to")?, include_deleted).await?;
     let previous = versions.iter().copied().rfind(|version| *version < new.version).unwrap_or(new.version);
     let from = super::version_parameter(&context, "from")?.unwrap_or(previous);
     let to = new.version;
-    let old = registry.version(subject, Some(from), false).await?.definition;
+    let old = registry.version(subject, Some(from), include_deleted).await?.definition;
     let new = new.definition;
+
     let lines = lines(&super::readable(&old), &super::readable(&new));
+    // `partial` turns an error into a notice on the page, which then has no verdicts.
     let verdicts = context.partial("Compatibility", verdicts(&registry, subject, old, new).await).unwrap_or_default();
     let form = Form::default().or("from", from).or("to", to);
     let page = Page { subject: subject.to_owned(), versions, from, to, lines, verdicts, form };
     context.page(&format!("Changes of {subject}"), &page)
 }
 
+/// Compares two schemas in both directions. The console does this itself, after it has fetched their references.
 async fn verdicts(
     registry: &Client,
     subject: &str,
@@ -85,10 +89,12 @@ async fn verdicts(
 
 /// The changes with their context. Empty if the texts are the same.
 pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
+    // Each line has the mark `+` or `-`, or a space if it is unchanged.
     let edits = formats::text::diff_lines(old, new, MAX_LINE_PAIRS);
     let mut lines = Vec::new();
     for (index, (mark, text)) in edits.iter().enumerate() {
         let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];
+        // The second value says whether a change is near enough for the line to be its context.
         match (mark, near.iter().any(|(mark, _)| *mark != ' '), lines.last_mut()) {
             ('+', ..) => lines.push(Line::Added(text.to_string())),
             ('-', ..) => lines.push(Line::Removed(text.to_string())),

@@ -15,7 +15,9 @@ struct New {
     form: Form,
 }
 
+/// Asks for the name of a subject, and then leads to its compatibility check.
 pub(super) async fn choose_subject(context: Context) -> Outcome {
+    // This only fails the request if the console has no registry.
     super::registry(&context)?;
     match context.query("subject") {
         "" => context.page("Register a schema", &New { form: Form::default() }),
@@ -35,8 +37,11 @@ impl Page {
     async fn load(context: &Context, form: Form) -> Result<Page, Error> {
         let registry = super::registry(context)?;
         let subject = context.name("subject");
-        let versions = registry.versions(subject, false).await?;
-        let own = context.partial("The compatibility level", registry.config(Some(subject), false).await).flatten();
+        let include_deleted = false;
+        let versions = registry.versions(subject, include_deleted).await?;
+        // The form shows only the subject's own level. Without one, it selects the registry's default.
+        let inherited = false;
+        let own = context.partial("The compatibility level", registry.config(Some(subject), inherited).await).flatten();
         let level = own.as_ref().and_then(|config| config.get(LEVEL_KEY)?.as_str()).unwrap_or_default();
         Ok(Page { subject: subject.to_owned(), versions, form: form.or("level", level) })
     }
@@ -45,6 +50,7 @@ impl Page {
         [("", "The registry's default")].into_iter().chain(LEVELS.map(|level| (level, level))).collect()
     }
 
+    /// The choices of what to delete: one version, or the whole subject.
     fn targets(&self) -> Vec<(String, String)> {
         let all = ("all".to_owned(), format!("The subject with its {}", fmt::plural(self.versions.len(), "version")));
         self.versions
@@ -65,13 +71,18 @@ pub(super) async fn set_default_level(context: Context) -> Outcome {
     set_level(&context, None).await
 }
 
+/// Sets the subject's own level. An empty level removes it, so that the registry's default applies.
 pub(super) async fn set_subject_level(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
     if !context.form().get("level").is_empty() {
         return set_level(&context, Some(subject)).await;
     }
-    if let Some(config) = registry.config(Some(subject), false).await?.filter(|config| config.contains_key(LEVEL_KEY)) {
+
+    let inherited = false;
+    if let Some(config) =
+        registry.config(Some(subject), inherited).await?.filter(|config| config.contains_key(LEVEL_KEY))
+    {
         // The REST API can only delete a whole configuration.
         if let Some(key) = config.keys().find(|key| *key != LEVEL_KEY) {
             return Err(Error::invalid(format!(
@@ -83,6 +94,7 @@ pub(super) async fn set_subject_level(context: Context) -> Outcome {
     context.redirect(super::path(subject), "The subject now has the registry's default level.")
 }
 
+/// Sets the form's level for a subject, or with `None` as the registry's default.
 async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
     let level = context.form().get("level").to_owned();
     let config = serde_json::Map::from_iter([(LEVEL_KEY.to_owned(), level.as_str().into())]);
@@ -94,20 +106,25 @@ async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
 }
 
 /// A soft delete, so records with these schemas stay readable.
+/// It deletes one version or the whole subject, if the user has confirmed it by typing the subject's name.
 pub(super) async fn delete(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
     let mut page = Page::load(&context, context.form()).await?;
     let version = if page.form.required("version") == "all" { None } else { page.form.number::<i32>("version") };
     if page.form.confirm(subject) && page.form.is_valid() {
+        let permanent = false;
         let deleted = match version {
-            None => registry.delete_subject(subject, false).await.map(|_| format!("Deleted the subject {subject}.")),
+            None => {
+                registry.delete_subject(subject, permanent).await.map(|_| format!("Deleted the subject {subject}."))
+            }
             _ => registry
-                .delete_version(subject, version, false)
+                .delete_version(subject, version, permanent)
                 .await
                 .map(|deleted| format!("Deleted version {deleted} of {subject}.")),
         };
         match deleted {
+            // The subject still has a page only if a version remains.
             Ok(message) if version.is_some() && page.versions.len() > 1 => {
                 return context.redirect(super::path(subject), &message);
             }

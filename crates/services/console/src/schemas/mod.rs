@@ -52,7 +52,8 @@ fn version_parameter(context: &Context, name: &str) -> Result<Option<i32>, Error
 
 /// The compatibility level of a subject, or the registry's default. The page can do without it.
 async fn level(context: &Context, registry: &Client, subject: Option<&str>) -> Option<String> {
-    let config = context.partial("The compatibility level", registry.config(subject, true).await)??;
+    let inherited = true;
+    let config = context.partial("The compatibility level", registry.config(subject, inherited).await)??;
     Some(config.get("compatibilityLevel")?.as_str()?.to_owned())
 }
 

@@ -57,18 +57,21 @@ impl Subject {
         self.versions.first().is_some_and(|first| *first < self.version)
     }
 
+    /// The versions to link to, newest first. Up to half of them are newer than the one that is shown.
     fn nearby_versions(&self) -> Vec<i32> {
         let end = self.versions.partition_point(|version| *version <= self.version) + MAX_VERSION_LINKS / 2;
         self.versions.iter().take(end).rev().take(MAX_VERSION_LINKS).copied().collect()
     }
 }
 
+/// Shows the version in the parameter `version`, or the latest.
 pub(super) async fn show(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
+    let include_deleted = false;
     let (versions, version, level) = tokio::join!(
-        registry.versions(subject, false),
-        registry.version(subject, super::version_parameter(&context, "version")?, false),
+        registry.versions(subject, include_deleted),
+        registry.version(subject, super::version_parameter(&context, "version")?, include_deleted),
         super::level(&context, &registry, Some(subject)),
     );
     let mut versions = versions?;
@@ -101,6 +104,7 @@ pub(super) async fn show_by_id(context: Context) -> Outcome {
     let text = context.name("id");
     let id = text.parse().map(SchemaId::Id).ok().or_else(|| Guid::parse(text).map(SchemaId::Guid));
     let id = id.ok_or_else(|| Error::not_found("A schema's id is a number or a GUID."))?;
+    // No subject is given, so the id is looked up in the registry's default context.
     let definition = match super::registry(&context)?.schema(id, None).await {
         Err(formats::Error::UnknownSchema(_)) => {
             return Err(Error::not_found(format!("There is no schema with {id}.")));

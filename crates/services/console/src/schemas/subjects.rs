@@ -38,18 +38,23 @@ impl Page {
 }
 
 pub(crate) async fn show(context: Context) -> Outcome {
+    // The list is also a tab of a topic, and then has only that topic's subjects.
     let topic = crate::topics::scope(&context).await?;
     let listing = Listing::new(&context, "name");
     let mut page =
         Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
     if let Some(registry) = context.registry()? {
         let topic = page.topic.as_deref();
-        let (subjects, level) = tokio::join!(registry.subjects(topic, false), super::level(&context, &registry, None));
+        // The registry filters by the topic's name as a prefix, which also matches the subjects of other topics.
+        let include_deleted = false;
+        let (subjects, level) =
+            tokio::join!(registry.subjects(topic, include_deleted), super::level(&context, &registry, None));
         let mut subjects = subjects?;
         subjects
             .retain(|subject| page.listing.matches(subject) && topic.is_none_or(|topic| belongs_to(subject, topic)));
         subjects.sort();
         (page.has_registry, page.default_level, page.subjects) = (true, level, page.listing.page_of(subjects));
+
         for subjects in page.subjects.chunks(LOOKUPS_AT_ONCE) {
             let lookups: Vec<_> = subjects.iter().map(|subject| details(&context, &registry, subject)).collect();
             page.details.extend(join_all(lookups).await);
@@ -67,8 +72,12 @@ fn belongs_to(subject: &str, topic: &str) -> bool {
     subject.rsplit_once('-').is_some_and(|(start, _)| start == topic)
 }
 
+/// A subject's latest version and its level. A failed lookup becomes a notice on the page.
 async fn details(context: &Context, registry: &Client, subject: &str) -> Details {
-    let latest = context.partial("The latest version", registry.version(subject, None, false).await);
+    let latest_version = None;
+    let include_deleted = false;
+    let latest =
+        context.partial("The latest version", registry.version(subject, latest_version, include_deleted).await);
     let Some(latest) = latest else { return Details::default() };
     Details {
         schema_type: Some(super::type_name(latest.definition.schema_type)),

@@ -90,6 +90,7 @@ struct List {
 }
 
 pub(crate) async fn list(context: Context) -> Outcome {
+    // The list is also a tab of a topic, and then has only the ACLs that apply to it.
     let topic = crate::topics::scope(&context).await?;
     let table = AclTable::load(&context, topic.clone().map(|name| (AclResourceType::Topic, name))).await?;
     context.page("ACLs", &List { topic, table })
@@ -116,13 +117,16 @@ impl AclTable {
         let create = resource.as_ref().map(|(kind, name)| {
             Link::to("security/create-acl").with("resource_type", kind.name()).with("resource", name)
         });
+
         let pattern = if resource.is_some() { PatternFilter::Match } else { PatternFilter::Any };
         let (kind, name) = resource.unzip();
+        // `None` means that the cluster has no authorizer.
         let described =
             match context.admin().describe_acls(&AclFilter { kind, name, pattern, ..AclFilter::default() }).await {
                 Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => None,
                 described => Some(described?),
             };
+
         let mut acls: Vec<Entry> = described.iter().flatten().map(Entry::of).collect();
         acls.retain(|acl| {
             listing.search.is_empty() || listing.matches(&acl.fields().map(|(_, value)| value).join(" "))
@@ -142,6 +146,7 @@ struct Create {
 }
 
 impl Create {
+    /// The values and the labels of one of the form's lists.
     fn options(&self, field: &str) -> Vec<(&'static str, &'static str)> {
         let names = match field {
             "permission" => PERMISSIONS.map(|(name, _)| name).to_vec(),
@@ -162,6 +167,7 @@ pub(super) async fn create(context: Context) -> Outcome {
     let mut form = context.form();
     if let Some(acls) = read(&mut form) {
         let message = format!("Added {}.", fmt::plural(acls.len(), "ACL"));
+        // `succeeded` puts the cluster's error into the form, and `rejected` shows the form again.
         if succeeded(context.admin().create_acls(acls).await, &mut form)? {
             return context.redirect(Link::to("security/acls").with("q", form.get("principal")), &message);
         }
@@ -173,6 +179,7 @@ pub(super) async fn create(context: Context) -> Outcome {
 fn read(form: &mut Form) -> Option<Vec<Acl>> {
     let principal = form.required("principal");
     let host = form.required("host");
+
     if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
         form.reject("principal", "Enter a type and a name, such as User:alice.");
     }
@@ -186,6 +193,7 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     let permission = chosen(form, "permission", &PERMISSIONS);
     let pattern = chosen(form, "pattern", &PATTERNS);
     let kind = chosen(form, "resource_type", &resource_types())?;
+    // The cluster resource has a fixed name.
     let name = if kind == AclResourceType::Cluster { CLUSTER_NAME.to_owned() } else { form.required("resource") };
     if pattern == Some(PatternType::Prefixed) && name.ends_with('*') {
         form.reject("resource", "A prefix has no wildcard. Remove the *, or choose Literal with * for all names.");
@@ -211,6 +219,7 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     Some(checked.into_iter().map(acl).collect())
 }
 
+/// The value that a field names in `table`. Returns `None` after it has added an error to the form.
 fn chosen<T: Copy>(form: &mut Form, field: &str, table: &[(&str, T)]) -> Option<T> {
     let value = named(table, form.get(field));
     if value.is_none() {
@@ -220,6 +229,7 @@ fn chosen<T: Copy>(form: &mut Form, field: &str, table: &[(&str, T)]) -> Option<
 }
 
 /// Each operation has a check box with its name.
+/// The form gets an error if none is checked, or one that does not apply to this type of resource.
 fn checked_operations(form: &mut Form, kind: AclResourceType) -> Vec<Granted> {
     let checked: Vec<Granted> =
         operations().into_iter().filter(|(name, _)| form.is_checked(name)).map(|(_, granted)| granted).collect();
@@ -253,6 +263,7 @@ fn exact_filter(form: &Form) -> Option<AclFilter> {
 }
 
 impl Delete {
+    /// The page for the ACL in the request's fields, and the filter that matches only that ACL.
     async fn load(context: &Context) -> Result<(Delete, AclFilter), Error> {
         let form = context.form();
         let filter = exact_filter(&form).ok_or_else(|| Error::invalid("The request does not describe an ACL."))?;
@@ -267,6 +278,7 @@ pub(super) async fn confirm_delete(context: Context) -> Outcome {
     context.page("Delete an ACL", &Delete::load(&context).await?.0)
 }
 
+/// Deletes the ACL, if the user has confirmed it by typing its principal.
 pub(super) async fn delete(context: Context) -> Outcome {
     let (mut page, filter) = Delete::load(&context).await?;
     if page.form.confirm(&page.acl.principal) && succeeded(context.admin().delete_acls([filter]).await, &mut page.form)?
@@ -290,6 +302,7 @@ struct DeleteAll {
 }
 
 impl DeleteAll {
+    /// The page with the principal's ACLs, and the filter that matches them.
     async fn load(context: &Context) -> Result<(DeleteAll, AclFilter), Error> {
         let form = context.form();
         let principal = form.raw("principal").to_owned();
@@ -300,6 +313,7 @@ impl DeleteAll {
         let filter =
             AclFilter { principal: Some(principal.clone()), pattern: PatternFilter::Any, ..Default::default() };
         let described = match context.admin().describe_acls(&filter).await {
+            // A cluster without an authorizer has no ACLs.
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Vec::new(),
             described => described?,
         };
@@ -324,8 +338,10 @@ pub(super) async fn confirm_delete_all(context: Context) -> Outcome {
     context.page("Delete a principal's ACLs", &DeleteAll::load(&context).await?.0)
 }
 
+/// Deletes all ACLs of a principal, if the user has confirmed it by typing the principal.
 pub(super) async fn delete_all(context: Context) -> Outcome {
     let (mut page, filter) = DeleteAll::load(&context).await?;
+    // `shown` has the digest of the list that the user has seen. A request without it skips this check.
     if !["", page.digest().as_str()].contains(&page.form.raw("shown")) {
         page.form.fail("The ACLs have changed, so nothing was deleted. Check the list again.");
     } else if page.form.confirm(&page.principal)

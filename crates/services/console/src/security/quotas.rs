@@ -91,11 +91,13 @@ struct Quota {
 }
 
 impl Quota {
+    /// An entity is a user, a client id, both, or an IP address. A part without a name is the default of its kind.
     fn new(entity: QuotaEntity, limits: Quotas) -> Quota {
         let name = |(kind, name): (&QuotaEntityKind, &Option<String>)| match name {
             Some(name) => format!("{} {name}", kind.name()),
             None => format!("{DEFAULT} {}", kind.name()),
         };
+        // The link has the entity in one path segment, as a query string such as `user=alice&default=client-id`.
         let pairs = entity
             .0
             .iter()
@@ -105,6 +107,7 @@ impl Quota {
         Quota { name, limits, link: format!("security/quotas/{}", url::segment(path)), entity }
     }
 
+    /// The quota of exactly this entity. The strict filter excludes entities with further parts.
     async fn find(context: &Context, entity: &QuotaEntity) -> Result<Option<Quota>, Error> {
         let parts =
             entity.0.iter().map(|(kind, name)| (*kind, name.clone().map_or(QuotaMatch::Default, QuotaMatch::Exactly)));
@@ -154,6 +157,7 @@ struct Page {
 }
 
 impl Page {
+    /// The page of a quota. Fields that the form does not have yet get the current limits.
     fn with_current_limits(quota: Quota, form: Form) -> Page {
         Page { form: quota.limits.iter().fold(form, |form, (key, value)| form.or(key, value)), quota: Some(quota) }
     }
@@ -172,6 +176,7 @@ impl Page {
         let changes = read_limits(&mut self.form, &entity);
         match self.form.is_valid() && alter(context, entity, changes, &mut self.form).await? {
             true => {
+                // A doubt is a warning about a valid value that is probably a mistake, such as a rate of a few bytes.
                 let doubts =
                     LIMITS.iter().filter_map(|limit| health::doubts::setting(limit.key, self.form.get(limit.key)));
                 context.redirect_with("security/quotas", "Saved the quota.", &doubts.collect::<Vec<_>>())
@@ -183,6 +188,7 @@ impl Page {
 
 type Changes = Vec<(String, Option<f64>)>;
 
+/// The new value of each limit that applies to the entity. A blank field gives `None`, which removes that limit.
 fn read_limits(form: &mut Form, entity: &QuotaEntity) -> Changes {
     let mut changes = Changes::new();
     for limit in LIMITS {
@@ -225,6 +231,7 @@ fn read_entity(form: &mut Form) -> QuotaEntity {
     entity
 }
 
+/// Applies the changes. Returns false after it has put the cluster's error into the form.
 async fn alter(context: &Context, entity: QuotaEntity, changes: Changes, form: &mut Form) -> Result<bool, Error> {
     succeeded(context.admin().alter_client_quotas([(entity, changes)], Execution::Apply).await, form)
 }
@@ -254,6 +261,7 @@ pub(super) async fn save(context: Context) -> Outcome {
     Page { quota: Some(quota), form: context.form() }.store(&context, entity).await
 }
 
+/// Removes all limits of the entity, if the user has confirmed it by typing its name.
 pub(super) async fn delete(context: Context) -> Outcome {
     let quota = Quota::named(&context).await?;
     let mut form = context.form();

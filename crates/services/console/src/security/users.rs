@@ -77,6 +77,7 @@ struct List {
 
 pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "name");
+    // An empty list selects all users.
     let described = context.admin().describe_scram_credentials(Vec::<String>::new()).await?;
     let matching = described.into_iter().filter(|(name, _)| listing.matches(name));
     let users =
@@ -125,6 +126,7 @@ impl Page {
     }
 
     /// Sets the password for the checked mechanisms. It removes the other credentials, so the old password stops working.
+    /// Returns whether it has succeeded. If not, the form has the errors.
     async fn set_password(&mut self, context: &Context, name: &str) -> Result<bool, Error> {
         let form = &mut self.form;
         if security::is_reserved_name(name) {
@@ -160,6 +162,7 @@ impl Page {
     }
 }
 
+/// Applies the changes. Returns false after it has put the cluster's error into the form.
 async fn alter(context: &Context, name: &str, changes: Vec<ScramChange>, form: &mut Form) -> Result<bool, Error> {
     let changes: Vec<(String, ScramChange)> = changes.into_iter().map(|change| (name.to_owned(), change)).collect();
     succeeded(context.admin().alter_scram_credentials(changes).await, form)
@@ -186,6 +189,7 @@ pub(super) async fn create(context: Context) -> Outcome {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let user = User::named(&context).await?;
+    // Leftovers are what stays when the user's credentials are deleted.
     let leftovers = activity::leftovers::of_user(&context.admin(), &user.name).await;
     let list = |leftover: Leftover| Belonging {
         kind: leftover.kind,
@@ -209,6 +213,8 @@ pub(super) async fn change_password(context: Context) -> Outcome {
     }
 }
 
+/// Deletes all credentials of the user, once that is confirmed by typing the name. Brokers keep the user's connections
+/// open, unless the form asks to close them.
 pub(super) async fn delete(context: Context) -> Outcome {
     let user = User::named(&context).await?;
     let mut form = context.form();
@@ -223,6 +229,8 @@ pub(super) async fn delete(context: Context) -> Outcome {
     Page::with_defaults(Some(user), form).respond(&context)
 }
 
+/// Closes a deleted user's connections. A failure is only a warning after the message `done`, because the deletion
+/// stands.
 async fn disconnect(context: &Context, name: &str, done: &str) -> Outcome {
     let (closed, remaining) = match activity::disconnect::user(&context.admin(), name).await {
         Ok(result) => (result.closed, result.remaining),

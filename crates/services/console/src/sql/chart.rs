@@ -34,6 +34,8 @@ pub(super) struct Bar {
 }
 
 impl Picture {
+    /// Divides the columns into `labels`, which name a row, and `values`, which are drawn. Then it chooses the kind of
+    /// picture.
     pub(super) fn of(result: &ResultTable, statement: &str) -> Picture {
         // The first column names the rows, unless it is the only row's number.
         let is_value = |column: &usize| result.is_numeric(column) && (*column > 0 || result.rows.len() == 1);
@@ -41,8 +43,8 @@ impl Picture {
         if values.is_empty() {
             return Picture::None("A chart needs a column of numbers after the first column.");
         }
-        let keys = count_numeric_keys(result, statement, &labels, &values);
-        labels.extend(values.drain(..keys));
+        let key_count = count_numeric_keys(result, statement, &labels, &values);
+        labels.extend(values.drain(..key_count));
         labels.sort_unstable();
 
         if let Some(chart) = lines(result, statement, &labels, &values).filter(|_| result.is_complete) {
@@ -60,12 +62,14 @@ impl Picture {
             text: cell.text.clone().unwrap_or_default(),
             number: cell.number.filter(|number| number.is_finite()).unwrap_or(0.0),
         };
+        // The maximum is never 0, so that bars can be scaled by it.
         let group = |title: String, bars: Vec<Bar>| Bars {
             title,
             max: bars.iter().map(|bar| bar.number.abs()).fold(f64::MIN_POSITIVE, f64::max),
             bars,
         };
         Picture::Bars(match &result.rows[..] {
+            // A single row gets one bar for each column. Otherwise each column gets a group with one bar for each row.
             [only] => {
                 let bars = values.iter().map(|column| bar(result.columns[*column].clone(), &only[*column]));
                 vec![group(label(only, &labels), bars.collect())]
@@ -79,6 +83,7 @@ impl Picture {
 }
 
 /// How many of the first `values` are keys of groups, such as HTTP statuses. The `labels` alone repeat then.
+/// It is the fewest that give each row a label of its own, and 0 without `GROUP BY`.
 fn count_numeric_keys(result: &ResultTable, statement: &str, labels: &[usize], values: &[usize]) -> usize {
     let words: Vec<&str> = statement.split_whitespace().collect();
     let is_grouped = words.windows(2).any(|pair| pair.join(" ").eq_ignore_ascii_case("group by"));
@@ -94,16 +99,18 @@ fn label(row: &[Cell], columns: &[usize]) -> String {
 }
 
 /// `None` if the rows do not fit a chart over time.
+/// The first label is the time. Each combination of the other labels gets a line for each of the `values`.
 fn lines(result: &ResultTable, statement: &str, labels: &[usize], values: &[usize]) -> Option<Chart> {
     let point = |row: &Vec<Cell>| {
         let text = row[0].text.as_ref()?;
+        // The empty list is that of custom formats, so only ISO 8601 and other unambiguous forms count as times.
         Some((i64::try_from(WrittenTime::parse(text, &[])?.nanos / 1_000_000).ok()?, text.clone()))
     };
-    let of_rows: Vec<(i64, String)> = result.rows.iter().map(point).collect::<Option<_>>()?;
-    let points = with_gaps(BTreeMap::from_iter(of_rows.clone()), statement);
+    let row_times: Vec<(i64, String)> = result.rows.iter().map(point).collect::<Option<_>>()?;
+    let points = with_gaps(BTreeMap::from_iter(row_times.clone()), statement);
 
     let mut series: BTreeMap<String, Vec<Option<f64>>> = BTreeMap::new();
-    for (row, (time_ms, _)) in result.rows.iter().zip(of_rows) {
+    for (row, (time_ms, _)) in result.rows.iter().zip(row_times) {
         let position = points.partition_point(|(other_ms, _)| *other_ms < time_ms);
         for column in values {
             let mut name = label(row, labels.get(1..)?);
@@ -111,6 +118,7 @@ fn lines(result: &ResultTable, statement: &str, labels: &[usize], values: &[usiz
                 name = format!("{name} {}", result.columns[*column]).trim().to_owned();
             }
             let numbers = series.entry(name).or_insert_with(|| vec![None; points.len()]);
+            // A line cannot have two values at one time.
             let is_repeated = std::mem::replace(&mut numbers[position], row[*column].number).is_some();
             if is_repeated || series.len() > MAX_LINES {
                 return None;
@@ -133,6 +141,7 @@ fn axis_text(number: f64) -> String {
 }
 
 /// Puts a point into each empty interval. It gets no values, so every line breaks there.
+/// `labels` has the text of each time. The result has the times in ascending order, and a gap has an empty text.
 fn with_gaps(labels: BTreeMap<i64, String>, statement: &str) -> Vec<(i64, String)> {
     let longest_line_ms = gaps::longest_line_ms(statement, &Vec::from_iter(labels.keys().copied()));
     let mut points: Vec<(i64, String)> = Vec::new();

@@ -30,12 +30,15 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     );
     add("Records per minute".to_owned(), per_minute, true);
 
+    // A captured table is a database table whose changes a connector writes to the topic. `TOPIC@latest` has only the
+    // latest record of each key.
     // A captured table's topic has a row for each change. Only there does `*` leave out the field `op`.
     let latest = quoted(&format!("{topic}@latest"));
     let is_captured = columns.iter().any(|column| column.name == "op" && column.is_hidden);
     let rows = if is_captured { &latest } else { &table };
 
     // An id is different in each record, so neither its counts nor its percentiles tell anything.
+    // A column with a `field` comes from the records' content, unlike `_key` or `_offset`.
     let fields = || columns.iter().filter(|column| column.field.is_some() && !column.is_hidden && !is_id(&column.name));
     let key = columns.iter().find(|column| column.name == "_key" && column.kind != Type::Unknown);
     if let Some(column) = fields().find(|column| column.kind == Type::Text).or(key) {

@@ -20,6 +20,7 @@ const TIME_LIMIT: Duration = Duration::from_hours(1);
 /// Until the first chunk, an error still gets a page. A later one aborts the response, and the download fails.
 const FIRST_CHUNK_WAIT: Duration = Duration::from_secs(10);
 
+/// Runs the query, and responds with its rows as CSV or JSON lines.
 pub(super) async fn download(context: Context) -> Outcome {
     let (is_csv, name, content_type) = match context.query("format") {
         "jsonl" | "" => (false, "result.jsonl", "application/x-ndjson"),
@@ -35,8 +36,10 @@ pub(super) async fn download(context: Context) -> Outcome {
     let mut running =
         Running::start(&context, options, Task::Once(form.raw("q").to_owned()), "an export of a query").await?;
     let accepts_warnings = form.is_checked(ACCEPTS_WARNINGS) || form.is_checked("skip_errors");
+    // The response starts only when the columns are known, so an error in the statement gets a page.
     let columns = loop {
         match running.next().await? {
+            // This adds the user's read of the topic to the cluster's history.
             Some(Event::Table { topic, .. }) => context.report_read(&topic),
             Some(Event::Columns(names)) => break names,
             Some(event) => check(&event, accepts_warnings)?,
@@ -58,6 +61,7 @@ pub(super) async fn download(context: Context) -> Outcome {
             let _ = sender.send(Err(error)).await;
         }
     });
+
     let first = chunks.recv().await.transpose()?;
     let body =
         Body::from_stream(stream::iter(first.map(Ok)).chain(stream::poll_fn(move |task| chunks.poll_recv(task))));
@@ -66,6 +70,7 @@ pub(super) async fn download(context: Context) -> Outcome {
 }
 
 /// A file cannot show a warning, and would look complete.
+/// So a warning fails the export, unless the user has accepted warnings.
 fn check(event: &Event, accepts_warnings: bool) -> Result<(), Error> {
     match event {
         Event::Warning(text) if !accepts_warnings => Err(Error::invalid(format!(
@@ -75,6 +80,7 @@ fn check(event: &Event, accepts_warnings: bool) -> Result<(), Error> {
     }
 }
 
+/// Sends the rows of the query to `sender` in chunks.
 async fn write(
     mut running: Running,
     columns: &[String],
@@ -85,6 +91,8 @@ async fn write(
     let started = tokio::time::Instant::now();
     let mut chunk = String::new();
     if is_csv {
+        // Text that a spreadsheet would run as a formula gets an apostrophe, here and with `csv(true)` below. The
+        // second value, which says so, is not needed.
         let names: Vec<String> = columns.iter().map(|name| record_filter::csv::guarded(name).0).collect();
         chunk = format!("{}{}\r\n", record_filter::csv::BYTE_ORDER_MARK, names.join(","));
     }

@@ -25,6 +25,8 @@ pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
     // Days and months differ in their lengths, so their starts lie on no even grid.
     let is_calendar = (DAY_MS - HOUR_MS..=DAY_MS + HOUR_MS).contains(&shortest) || shortest >= 28 * DAY_MS - HOUR_MS;
     let grid_ms = distances.iter().copied().fold(0, greatest_common_divisor);
+    // The interval is the one that the statement names, or else the grid on which the times lie. Times without a grid
+    // use their median distance.
     let interval_ms = match named_interval_ms(statement, shortest) {
         // The rows alone cannot tell: if every tenth second has one, they look like intervals of ten seconds.
         Some(named_ms) => named_ms,
@@ -32,6 +34,7 @@ pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
         None if is_calendar => shortest,
         None => grid_ms,
     };
+    // An empty interval doubles the distance, so half an interval more still joins intervals of uneven length.
     interval_ms.saturating_add(interval_ms / 2)
 }
 
@@ -50,7 +53,7 @@ fn named_interval_ms(statement: &str, shortest_ms: i64) -> Option<i64> {
         _ => config::units::duration_ms(argument),
     };
     let named = INTERVAL.as_ref()?.captures_iter(statement).filter_map(|call| length_ms(&call[1]));
-    // February and the day on which the clocks change are shorter than their names say.
+    // February and the day on which the clocks change are shorter than their names say, so an eighth less still fits.
     named.filter(|named_ms| named_ms - named_ms / 8 <= shortest_ms).max()
 }
 

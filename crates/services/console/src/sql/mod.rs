@@ -97,6 +97,7 @@ struct Cell {
 }
 
 impl Cell {
+    /// Formats a value, and shortens a long one. `is_time` says that the column's integers are times in milliseconds.
     fn of(mut value: Value, column: &str, is_time: bool) -> Cell {
         if let Value::Bytes(bytes) = &mut value {
             bytes.truncate(MAX_CELL_CHARACTERS);
@@ -116,6 +117,7 @@ impl Cell {
 }
 
 impl ResultTable {
+    /// Whether a column has at least one value that is not null, and all of those are numbers.
     fn is_numeric(&self, column: &usize) -> bool {
         let mut cells = self.rows.iter().map(|row| &row[*column]).filter(|cell| cell.text.is_some()).peekable();
         cells.peek().is_some() && cells.all(|cell| cell.number.is_some())
@@ -126,6 +128,7 @@ impl ResultTable {
     }
 }
 
+/// Shows the editor, and runs the query in the URL if there is one.
 async fn show(context: Context) -> Outcome {
     let mut form = context.form();
     let options = run::options(&mut form, TIME_LIMIT);
@@ -133,6 +136,8 @@ async fn show(context: Context) -> Outcome {
     let names = listed.into_iter().map(|topic| topic.name).filter(|name| !context.config().is_internal(name));
     let topics = BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
 
+    // A standing query runs after each step of time, as a connector or in the demo. These parameters load its
+    // statement.
     let standing = match (context.query("connector"), context.query("demo")) {
         ("", "") => None,
         ("", name) => Some(Existing::of_demo(name)?),
@@ -146,6 +151,7 @@ async fn show(context: Context) -> Outcome {
         }
         None => choose_task(&mut form),
     };
+
     let with_query =
         |path| run::FIELDS.into_iter().fold(Link::to(path), |link, field| link.with(field, form.raw(field)));
     let mut page = Page {
@@ -175,7 +181,8 @@ async fn show(context: Context) -> Outcome {
             page.error = Some(error.message);
         }
     }
-    // Its columns stay unknown, because a look at them would count as a use of the topic.
+
+    // The examples use the first topic. Its columns stay unknown, because a look at them would count as a use of it.
     if let Some(topic) = page.topics.first().filter(|_| page.examples.is_none() && page.form.get("q").is_empty()) {
         page.examples = Some((topic.clone(), examples::of(topic, &[])));
     }
@@ -183,7 +190,7 @@ async fn show(context: Context) -> Outcome {
     if !page.warnings.is_empty() {
         page.export = page.export.with(export::ACCEPTS_WARNINGS, "true");
     }
-    // These stop no export.
+    // Waits and masks stop no export, so they become warnings only now.
     page.warnings.append(&mut page.waits);
     page.warnings.extend(page.masked.iter().map(|(table, columns)| mask_warning(table, columns)));
     if page.form.get("view") == "chart" {
@@ -197,6 +204,7 @@ async fn show(context: Context) -> Outcome {
 }
 
 /// A click on a topic replaces the query. The button for a topic's columns keeps it, as a join needs.
+/// Returns `None` if there is nothing to run.
 fn choose_task(form: &mut Form) -> Option<Task> {
     let described = form.get("columns").to_owned();
     if !described.is_empty() && !form.get("q").is_empty() {
@@ -223,9 +231,10 @@ impl Page {
         self.link.with("q", &example.query).with("view", if example.is_chart { "chart" } else { "" })
     }
 
+    /// Fills the page from the query's events, until the query ends or the page has been full for `LOOK_AHEAD`.
     async fn collect(&mut self, mut running: Running, context: &Context) -> Result<(), Error> {
         let mut bytes = 0;
-        let mut times = Vec::new();
+        let mut is_time_column = Vec::new();
         let mut full_since: Option<Instant> = None;
 
         while let Some(event) = running.next().await? {
@@ -237,6 +246,7 @@ impl Page {
             }
             match (event, &mut self.result) {
                 (Event::Table { topic, columns, .. }, _) => {
+                    // This adds the user's read of the topic to the cluster's history.
                     context.report_read(&topic);
                     self.examples.get_or_insert_with(|| (topic.clone(), examples::of(&topic, &columns)));
                     self.tables.insert(topic, describe(columns));
@@ -244,13 +254,13 @@ impl Page {
                 (Event::Columns(columns), result) => {
                     *result = Some(ResultTable { columns, is_complete: true, ..ResultTable::default() })
                 }
-                (Event::TimeColumns(columns), _) => times = columns,
+                (Event::TimeColumns(columns), _) => is_time_column = columns,
                 (Event::Row(_), Some(result)) if result.rows.len() >= MAX_ROWS || bytes >= MAX_PAGE_BYTES => {
                     result.is_complete = false;
                     full_since.get_or_insert_with(Instant::now);
                 }
                 (Event::Row(values), Some(result)) => {
-                    let cells = values.into_iter().zip(result.columns.iter().zip(&times));
+                    let cells = values.into_iter().zip(result.columns.iter().zip(&is_time_column));
                     let row: Vec<Cell> =
                         cells.map(|(value, (name, is_time))| Cell::of(value, name, *is_time)).collect();
                     bytes += row
@@ -284,6 +294,7 @@ fn mask_warning(table: &str, columns: &BTreeSet<String>) -> String {
 /// The fields come first, because a user looks for those.
 fn describe(columns: Vec<Column>) -> Vec<Described> {
     let (fields, common): (Vec<_>, Vec<_>) = columns.into_iter().partition(|column| column.field.is_some());
+    // `_new` marks the newest step of a standing query's window, and is not listed.
     let shown = fields.into_iter().chain(common).filter(|column| column.name != "_new");
     shown.map(|column| Described { kind: column.kind.name(), meaning: column.meaning(), name: column.name }).collect()
 }

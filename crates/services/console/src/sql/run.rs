@@ -18,6 +18,7 @@ const DISK_BYTES: u64 = 1 << 30;
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Reads the form, and records its errors in it.
+/// `from` and `to` limit the records' timestamps, and `text` lists the columns to read as text.
 pub(super) fn options(form: &mut Form, time_limit: Duration) -> Options {
     let [from, to] = ["from", "to"].map(|field| {
         let time_ms = record_filter::time::parse(form.get(field));
@@ -59,14 +60,17 @@ impl Running {
     ) -> Result<Running, Error> {
         let (Task::Once(text) | Task::Standing(text, _) | Task::Check(text, _) | Task::Describe(text)) = &task;
         let slot = records::acquire_search(context, activity, text).await?;
+        // This client has its own connections, so the query does not delay the user's other pages.
         let admin = context.second_admin()?;
         let masks = Some(records::query_masks(context, &admin).await?);
         let cluster = Cluster { admin, registry: context.registry()?, masks };
         let deadline = Instant::now() + options.limits.time.unwrap_or_default() + DEADLINE_MARGIN;
-        let run = Run::start(cluster, options, task, true).map_err(explain)?;
+        let is_background = true;
+        let run = Run::start(cluster, options, task, is_background).map_err(explain)?;
         Ok(Running { held: Some((run, slot)), deadline, ended: context.ended() })
     }
 
+    /// The query's next event, or `None` after its last. Fails at the deadline, and when the session ends.
     pub(super) async fn next(&mut self) -> Result<Option<Event>, Error> {
         let Some((run, _)) = &mut self.held else { return Ok(None) };
         tokio::select! {
@@ -91,6 +95,7 @@ impl Drop for Running {
     }
 }
 
+/// Turns a query's error into one with a fitting status and a remedy.
 fn explain(error: topic_sql::Error) -> Error {
     let sentence = format!("The query failed: {error}{}", if error.message.ends_with('?') { "" } else { "." });
     match error.kind {
@@ -100,6 +105,7 @@ fn explain(error: topic_sql::Error) -> Error {
             Error::invalid(sentence + " Read the column as text, or skip such records, under Options.")
         }
         ErrorKind::Time => Error::invalid(sentence + " Select fewer records with From, or use vltava sql."),
+        // A table `TOPIC@latest` holds all keys, so a later start would not help.
         _ if error.is_latest_too_large() => Error::invalid(sentence + " Use vltava sql, whose limits you can raise."),
         ErrorKind::Memory | ErrorKind::Disk => {
             Error::invalid(sentence + " Select fewer records with From, or use vltava sql, whose limits you can raise.")

@@ -38,6 +38,7 @@ struct Request {
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
+    // This only fails the request if the console has no Connect worker.
     connect::worker(&context)?;
     context.page(TITLE, &Page { form: context.form().or("every", DEFAULT_STEP) })
 }
@@ -52,7 +53,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
             let message = format!("Created the standing query {}, which writes to {}.", request.name, request.topic);
             return context.redirect_with(connect::link(&request.name), &message, &warnings);
         }
-        // This status ends the session.
+        // This status ends the session, so it must reach the router.
         Err(error) if error.status == StatusCode::UNAUTHORIZED => return Err(error),
         Err(error) if error.status == StatusCode::CONFLICT && error.message.contains("exists") => {
             form.reject("name", "A connector of this name exists. Choose another name, or edit it under Connect.");
@@ -76,7 +77,10 @@ fn read(form: &mut Form) -> Option<Request> {
     form.is_valid().then_some(Request { name, topic, text, schedule, options })
 }
 
+/// Reads when the query runs: after each step of `every`, over the records of the last `window`, and `delay` after the
+/// step's end. `None` without a valid step. Errors are recorded in the form.
 fn read_schedule(form: &mut Form) -> Option<Schedule> {
+    // This only records an error if the field is empty.
     form.required("every");
     let every_ms = duration_ms(form, "every");
     let window_ms = duration_ms(form, "window");
@@ -90,6 +94,7 @@ fn read_schedule(form: &mut Form) -> Option<Schedule> {
     }
 
     let every_ms = every_ms?;
+    // A new query has no position of an earlier run.
     let schedule = Schedule { every_ms, window_ms: window_ms.unwrap_or(every_ms), delay_ms, from_ms, position: None };
     if let Err(reason) = schedule.check() {
         form.fail(format!("{}.", capitalized(reason)));
@@ -106,14 +111,17 @@ fn duration_ms(form: &mut Form, field: &str) -> Option<i64> {
     length_ms
 }
 
+/// Checks the request, and creates the connector and its topic.
 /// Returns the warnings.
 async fn create(context: &Context, worker: &Connect, request: &Request) -> Result<Vec<String>, Error> {
     let check = check_statement(context, request).await?;
     check_worker(context, worker).await?;
     let admin = context.admin();
+    // For a query that starts in the past, this looks at the topics before the connector can create its own.
     let backfill = Backfill::of(&admin, &check, &request.schedule, context.now_ms()).await;
 
     let config = config_of(context, request);
+    // The topic's schema validation may reject all rows, which is an error, or only those with a key.
     let validation = connector::check_validation(&admin, &request.topic, &config).await;
     let key_warning = validation.map_err(|error| Error::invalid(format!("{}.", capitalized(&error.message))))?;
 
@@ -122,13 +130,17 @@ async fn create(context: &Context, worker: &Connect, request: &Request) -> Resul
 
     let mut warnings = check.warnings;
     warnings.extend(key_warning);
+    // The topic is created only now, so that a rejected connector leaves none.
     warnings.extend(connector::create_topic(&admin, &request.topic).await);
     if let Some(backfill) = backfill {
+        // A new topic gets a longer retention if its own would delete the first rows.
         warnings.extend(backfill.keep_rows(&admin).await);
     }
     Ok(warnings)
 }
 
+/// Binds the statement to its topics without running it. The result names those topics, and has the warnings with which
+/// the connector would start.
 async fn check_statement(context: &Context, request: &Request) -> Result<Check, Error> {
     let mut check = Check::new(&request.topic);
     let task = Check::task(&request.text, &request.schedule);
@@ -149,8 +161,10 @@ async fn check_statement(context: &Context, request: &Request) -> Result<Check, 
 
 /// A worker of another cluster would run the query over other topics.
 async fn check_worker(context: &Context, worker: &Connect) -> Result<(), Error> {
+    // A worker's root resource names the Kafka cluster that it belongs to.
     let about = worker.call(Method::GET, &[], "", None).await.map_err(explain_denial)?;
-    let own_id = context.admin().describe_cluster(false).await?.cluster_id;
+    let include_fenced = false;
+    let own_id = context.admin().describe_cluster(include_fenced).await?.cluster_id;
     if about["kafka_cluster_id"].as_str().is_some_and(|id| id != own_id) {
         return Err(Error::invalid(
             "The console's Connect worker belongs to another cluster. Use vltava sql --into with this cluster's worker.",
@@ -159,6 +173,8 @@ async fn check_worker(context: &Context, worker: &Connect) -> Result<(), Error> 
     Ok(())
 }
 
+/// The connector's configuration. Without a chosen start, it starts now, so that it misses no record while its task
+/// starts.
 fn config_of(context: &Context, request: &Request) -> BTreeMap<String, String> {
     let mut config = connector::config(&request.text, &request.schedule, &request.options, &request.topic);
     connector::start_at_creation(&mut config, context.now_ms());
@@ -171,6 +187,7 @@ fn config_of(context: &Context, request: &Request) -> BTreeMap<String, String> {
     config
 }
 
+/// Adds the reason and a remedy to the worker's 403. Other errors pass unchanged.
 fn explain_denial(error: Error) -> Error {
     if error.status != StatusCode::FORBIDDEN {
         return error;

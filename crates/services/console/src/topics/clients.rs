@@ -61,6 +61,8 @@ struct Row {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let name = context.name("topic");
+    // `Uses` has the clients that the brokers have seen. `Members` finds a reader's groups by its client id and
+    // address.
     let (topic, uses, members) = tokio::join!(
         super::describe(&context),
         Uses::with_clients(&context, vec![name.to_owned()]),
@@ -87,6 +89,7 @@ pub(super) async fn show_consumers(context: Context) -> Outcome {
     let mut readers = Table::of(&uses, name, Some(&members));
     readers.clients.retain(|row| row.groups.is_empty());
     readers.shows_groups = false;
+    // The list of groups renders the page, with this section at its end.
     context.append("other_readers", &OtherReaders { readers, hides_clients: uses.hides_clients })?;
     crate::groups::list(context).await
 }

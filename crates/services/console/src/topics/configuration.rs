@@ -80,10 +80,12 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&page.name, &page)
 }
 
+/// Sets or resets one key of the topic. If that would delete records, the browser's first submission only shows them.
 pub(super) async fn submit(context: Context) -> Outcome {
     let name = context.name("topic");
     let mut form = context.form();
     let key = form.get("key").to_owned();
+    // `plain` converts a value with a unit, such as `7d`, to Kafka's number.
     let (change, done) = match form.is_checked("reset") {
         true => (ConfigChange::delete(&key), format!("{key} is no longer set on this topic.")),
         false => (
@@ -100,12 +102,15 @@ pub(super) async fn submit(context: Context) -> Outcome {
 
     let changes = [(ConfigResource::topic(name), vec![change])];
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
+        // A doubt is a warning about a valid value that is probably a mistake, such as `retention.ms=7`.
         let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
+        // A topic's owner, which is `vltava apply` or the Kubernetes operator, would undo a change by hand.
         let owners = Owners::visible(&context.admin()).await;
         let undoing = owners.claim_on(owners::TOPIC, name).and_then(|claim| claim.warning(owners::TOPIC, name));
         let warnings: Vec<String> = doubt.into_iter().chain(undoing).collect();
         return context.redirect_with(format!("{}/config", link(name)), &done, &warnings);
     };
+    // This puts the cluster's error beside the field, or fails the request for a missing permission.
     reject(&mut form, "value", error)?;
     let page = load(&context, &key, form).await?;
     match page.edited {
@@ -129,6 +134,7 @@ pub(crate) async fn loss(context: &Context, resource: &ConfigResource, change: &
     lines
 }
 
+/// The topic's configuration, with the keys that are set on the topic first. `edited` is the key that the form changes.
 async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error> {
     let name = context.name("topic");
     let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
@@ -137,6 +143,7 @@ async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error
         entries.map_err(|error| about_topic(name, error))?.into_iter().map(Entry::new).collect();
     let edited = entries.iter().find(|entry| entry.key == edited).cloned();
     let form = form.or("value", edited.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default());
+    // The list has a search, but no column to sort by.
     let listing = Listing::new(context, "");
     entries.retain(|entry| listing.matches(&entry.key));
     entries.shared_sort_by_key(|entry| !entry.is_set_on_topic);

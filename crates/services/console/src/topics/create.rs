@@ -51,13 +51,16 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let topic = NewTopic {
         partitions: form.number("partitions"),
         replication_factor: form.number("replication_factor"),
+        // `all_plain` converts values with a unit, such as `7d`, to Kafka's numbers.
         configs: config::units::all_plain(&typed).into_iter().collect(),
         ..NewTopic::with_defaults(&name)
     };
     if form.is_valid() {
         let error = match only(context.admin().create_topics([topic], Execution::Apply).await) {
             Ok(created) => {
+                // The topic's page must find it on every broker.
                 until_visible(&context, &name, |partitions| partitions > 0).await;
+                // Doubts are warnings about valid values that are probably mistakes, such as `retention.ms=7`.
                 let doubts = health::doubts::new_topic(&created, &Vec::from_iter(typed));
                 return context.redirect_with(link(&name), &format!("Created the topic {name}."), &doubts);
             }
@@ -69,6 +72,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
     context.rejected(TITLE, &Page { form })
 }
 
+/// The topic's configuration as it was typed. The lines of the field `configs` override the choices in the lists.
 fn configs(form: &mut Form) -> BTreeMap<String, String> {
     let chosen = ["cleanup.policy", "retention.ms"].into_iter().filter(|key| !form.get(key).is_empty());
     let mut configs: BTreeMap<_, _> = chosen.map(|key| (key.to_owned(), form.get(key).to_owned())).collect();
@@ -84,11 +88,13 @@ fn configs(form: &mut Form) -> BTreeMap<String, String> {
     configs
 }
 
+/// The field beside which an error is shown. The empty name is the form as a whole.
 fn field_of(error: &AdminError, form: &Form) -> &'static str {
     match error.code() {
         Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidTopicException) => "name",
         Some(ErrorCode::InvalidPartitions) => "partitions",
         Some(ErrorCode::InvalidReplicationFactor) => "replication_factor",
+        // Either of two fields can cause this error. It is shown beside one only if the other is empty.
         Some(ErrorCode::InvalidConfig) if form.get("storage").is_empty() => "configs",
         Some(ErrorCode::InvalidConfig) if form.get("configs").is_empty() => "storage",
         _ => "",

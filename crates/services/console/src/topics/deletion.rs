@@ -13,9 +13,12 @@ const MAX_TOPICS: usize = 500;
 #[derive(Default, Serialize)]
 pub(super) struct Doomed {
     pub(super) name: String,
+    /// Whether its configuration protects it from deletion.
     pub(super) is_protected: bool,
+    /// Whether it was used within the last week, and whether the brokers cannot tell.
     pub(super) is_in_use: bool,
     pub(super) is_uncertain: bool,
+    /// One line for each of its clients and dependents.
     pub(super) users: Vec<String>,
 }
 
@@ -42,6 +45,7 @@ struct Page {
 }
 
 impl Page {
+    /// Previews the deletion of the topics that start with the form's `prefix`.
     async fn load(context: &Context, mut form: Form) -> Result<Page, Error> {
         let mut names = matching(context, form.get("prefix")).await?;
         if names.len() > MAX_TOPICS {
@@ -77,6 +81,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let mut form = context.form();
     let prefix = form.required("prefix");
     let mut names = matching(&context, &prefix).await?;
+    // The form has one field `topic` for each topic of the preview.
     let listed: Vec<&str> =
         form.fields().filter(|(key, _)| *key == "topic").map(|(_, name)| name).take(MAX_TOPICS).collect();
     names.retain(|name| listed.contains(&name.as_str()));
@@ -84,10 +89,12 @@ pub(super) async fn submit(context: Context) -> Outcome {
         form.fail("None of the listed topics exists any more. Nothing was deleted.");
     }
 
+    // `confirm` checks that the user has typed the prefix.
     if form.is_valid() && form.confirm(&prefix) {
         let outcomes = context.admin().delete_topics(names).await;
         let deleted: Vec<&String> =
             outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| name).collect();
+        // This waits until no broker knows the last topic, so that the next page does not list it.
         if let Some(name) = deleted.last() {
             until_visible(&context, name, |partitions| partitions == 0).await;
         }

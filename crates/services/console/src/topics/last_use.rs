@@ -54,6 +54,7 @@ impl Uses {
     async fn read(context: &Context, query: UsageQuery) -> Uses {
         let query =
             ActivityQuery { usage: Some(UsageQuery { with_dependents: true, ..query }), ..ActivityQuery::default() };
+        // A report without the section `usage` comes from a version that does not know this query.
         let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
         let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
         for note in reports.notes("its writers and readers are unknown") {
@@ -67,6 +68,7 @@ impl Uses {
 
     pub(crate) fn last_use(&self, topic: &str) -> LastUse {
         let Some(usage) = self.topics.get(topic) else { return LastUse::default() };
+        // A topic is in use if it was written or read within `IN_USE_MS`, which is a week.
         let used = usage.use_since(self.now_ms - IN_USE_MS);
         LastUse {
             used_at_ms: usage.last.latest_ms(),

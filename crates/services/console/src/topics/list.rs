@@ -47,6 +47,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         ..if shows_internal { DescribeActivityRequest::default() } else { without_internal(&context) }
     };
     let only_unused = context.query("unused") == "true";
+    // Brokers page only in ascending order of names. For any other list, the console reads all topics.
     let topics = match listing.sort == "name" && !listing.is_descending && !only_unused {
         true => paged_by_brokers(&context, &mut listing, selection).await?,
         false => sorted_here(&context, &mut listing, selection, only_unused).await?,
@@ -71,6 +72,7 @@ async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
         let partitions = described.remove(&usage.name).into_iter().flatten().flat_map(|topic| topic.partitions);
         let without_writes = partitions.filter(|partition| {
             let min_isr = writes::min_isr(&config, partition.replicas.len());
+            // A partition without a leader already counts as offline.
             partition.leader.is_some()
                 && writes::obstacle(partition.leader, &partition.isr, min_isr, &usage.unreachable).is_some()
         });
@@ -98,6 +100,7 @@ pub(crate) async fn first_names(context: &Context, broker: i32, limit: i32) -> V
     response.into_iter().flat_map(|response| response.topics).map(|topic| topic.name.to_string()).collect()
 }
 
+/// A request that leaves out Kafka's internal topics, and those in which services keep their state.
 pub(crate) fn without_internal(context: &Context) -> DescribeActivityRequest {
     let mut request = DescribeActivityRequest { exclude_internal_topics: true, ..DescribeActivityRequest::default() };
     request.set_excluded_topics(context.config().service_topics.join(","));
@@ -105,11 +108,13 @@ pub(crate) fn without_internal(context: &Context) -> DescribeActivityRequest {
 }
 
 /// The number of topics that the list has by default.
+/// `None` without a broker to query, or if that fails. With a limit of 0, the response has only the number.
 pub(crate) async fn count(context: &Context, broker: Option<i32>) -> Option<i32> {
     let request = DescribeActivityRequest { include_topics: true, limit: 0, ..without_internal(context) };
     Some(super::only(context.admin().describe_activity(&[broker?], &request).await).ok()?.topic_count)
 }
 
+/// The current page in the order of names. It also sets the listing's total.
 async fn paged_by_brokers(
     context: &Context,
     listing: &mut Listing,
@@ -130,6 +135,7 @@ async fn paged_by_brokers(
     }
 }
 
+/// Reads up to `MAX_SORTED` topics, sorts them by the listing's column, and returns the current page.
 async fn sorted_here(
     context: &Context,
     listing: &mut Listing,
@@ -145,7 +151,8 @@ async fn sorted_here(
     }
 
     let needs_uses = only_unused || matches!(listing.sort.as_str(), "growth" | "used");
-    let uses = if needs_uses { Uses::of(context, None).await } else { Uses::default() };
+    let all_topics = None;
+    let uses = if needs_uses { Uses::of(context, all_topics).await } else { Uses::default() };
     topics.retain(|topic| !only_unused || uses.last_use(&topic.name).is_unused);
     let key = |topic: &Usage| match listing.sort.as_str() {
         "partitions" => topic.partitions.into(),
@@ -155,6 +162,7 @@ async fn sorted_here(
         "out" => topic.bytes_out_per_second,
         "growth" => uses.last_use(&topic.name).growth_per_day.map_or(f64::MIN, |bytes| bytes as f64),
         "used" => uses.last_use(&topic.name).used_at_ms.unwrap_or(0) as f64,
+        // The topics arrive in the order of their names, which the stable sort keeps.
         _ => 0.0,
     };
     topics.shared_sort_by(|a, b| key(a).total_cmp(&key(b)));

@@ -30,6 +30,7 @@ struct Page {
 
 async fn load(context: &Context) -> Result<Page, Error> {
     let topic = describe(context).await?;
+    // The preview says who uses the topic, and whether it is protected from deletion.
     let (mut doomed, notes) = deletion::preview(context, std::slice::from_ref(&topic.name)).await;
     Ok(Page {
         deletion: doomed.pop().unwrap_or_default(),
@@ -47,15 +48,18 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&page.name, &page)
 }
 
+/// Raises the number of partitions to the form's total. The controller chooses their brokers.
 pub(super) async fn grow(context: Context) -> Outcome {
     let name = context.name("topic");
     let mut form = context.form();
+    // This only records an error if the field is empty.
     form.required("partitions");
     if let Some(total) = form.number::<i32>("partitions") {
         let topics = BTreeMap::from([(name.to_owned(), NewPartitions { total, assignments: None })]);
         let Err(error) = only(context.admin().create_partitions(topics, Execution::Apply).await) else {
             until_visible(&context, name, move |partitions| partitions >= total).await;
             let done = format!("The topic now has {}.", fmt::plural(total, "partition"));
+            // The redirect has a warning if the number is unusually high.
             return context.redirect_with(link(name), &done, health::doubts::partitions(total).as_slice());
         };
         reject(&mut form, "partitions", error)?;
@@ -63,6 +67,7 @@ pub(super) async fn grow(context: Context) -> Outcome {
     context.rejected(name, &Page { grow: form, ..load(&context).await? })
 }
 
+/// Deletes all records, if the user has confirmed it by typing the topic's name.
 pub(super) async fn empty(context: Context) -> Outcome {
     let page = load(&context).await?;
     let mut form = context.form();
@@ -80,12 +85,14 @@ pub(super) async fn empty(context: Context) -> Outcome {
             Some(error) if failed < page.partitions => {
                 form.fail(format!("{failed} of {} partitions may still have their records: {error}", page.partitions));
             }
+            // The empty field name is the form as a whole. `reject` fails the request for a missing permission.
             Some(error) => reject(&mut form, "", error)?,
         }
     }
     context.rejected(name, &Page { empty: form, ..page })
 }
 
+/// Deletes the topic, after the same confirmation. It waits until no broker knows the topic, so that the list lacks it.
 pub(super) async fn delete(context: Context) -> Outcome {
     let name = context.name("topic");
     let mut form = context.form();

@@ -21,6 +21,7 @@ impl Members {
         let mut request =
             DescribeActivityRequest { include_groups: true, limit: MAX_GROUPS_PER_BROKER, ..Default::default() };
         request.set_groups_of_topic(topic.to_owned());
+        // Each broker names the groups that it coordinates. `group_count` also counts those beyond the limit.
         let Ok(survey) = Survey::take(context, &request).await else { return Members::default() };
 
         let mut groups = BTreeSet::new();
@@ -43,6 +44,7 @@ impl Members {
         }
         for (id, group) in context.admin().describe_groups(groups).await {
             for member in group.into_iter().flat_map(|group| group.members) {
+                // Kafka reports a member's host with a leading slash.
                 let host = member.host.trim_start_matches('/');
                 for topic in BTreeSet::from_iter(member.assignment.iter().map(|partition| &*partition.topic)) {
                     let key = [topic, &member.client_id, host].map(str::to_owned);

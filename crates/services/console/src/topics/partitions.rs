@@ -55,6 +55,7 @@ struct Partition {
 }
 
 impl Partition {
+    /// `log` has the leader's offsets and size, if it has reported them.
     fn new(described: PartitionDescription, log: Option<Log>) -> Partition {
         let PartitionDescription { partition, leader, replicas, isr, .. } = described;
         let (start_offset, end_offset) = log.map(|log| (log.start_offset, log.end_offset)).unzip();
@@ -85,6 +86,8 @@ pub(super) async fn show(context: Context) -> Outcome {
     let selection = DescribeActivityRequest { names, include_replicas: true, ..DescribeActivityRequest::default() };
     let name = context.name("topic");
     let admin = context.admin().within(TIERS_TIMEOUT);
+    // Findings are the problems that nodes report about the topic. Its owner is the `vltava apply` or the Kubernetes
+    // operator that manages it.
     let (topic, usage, config, findings, graphs, uses, owners) = tokio::join!(
         super::describe(&context),
         usage::gather(&context, selection),
@@ -97,6 +100,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 
     let topic = topic?;
     let config = super::only(config).unwrap_or_default();
+    // `partial` turns an error into a notice on the page.
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
     let log_of = |partition| usage.as_ref()?.logs.get(&partition).copied();
     let rows = topic.partitions.into_iter().map(|partition| (log_of(partition.partition), partition));
@@ -141,6 +145,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&page.name, &page)
 }
 
+/// A sentence about who has written and read the topic last. `None` if the brokers cannot tell.
 fn summary(uses: &Uses, topic: &str) -> Option<String> {
     let usage = uses.topics.get(topic)?;
     let has_both = usage.last.written_ms.is_some() && usage.last.read_ms.is_some();
@@ -148,6 +153,7 @@ fn summary(uses: &Uses, topic: &str) -> Option<String> {
     (has_both || uses.last_use(topic).known_for_ms.is_some()).then(|| capitalized(&usage.summary(uses.now_ms)))
 }
 
+/// Fills in the first local and the last tiered offset of each partition of a tiered or diskless topic.
 /// Returns the topic's kind. A user who may not read its configuration sees it as a local topic.
 async fn add_tiers(
     context: &Context,
@@ -157,6 +163,7 @@ async fn add_tiers(
 ) -> Option<&'static str> {
     let admin = context.admin().within(TIERS_TIMEOUT);
     let kind = health::tiers::kind(config)?;
+    // A request for a partition without a leader would wait for its timeout.
     let online: Vec<i32> =
         partitions.iter().filter(|partition| partition.leader.is_some()).map(|partition| partition.partition).collect();
     let found = health::tiers::read(&admin, topic, &online).await;

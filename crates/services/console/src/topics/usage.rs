@@ -49,6 +49,7 @@ pub(super) struct Log {
 }
 
 impl Usage {
+    /// What the metadata says about a topic. The sums start at 0.
     fn of(topic: &Topic) -> Usage {
         Usage {
             name: topic.name.to_string(),
@@ -67,6 +68,7 @@ impl Usage {
         if self.is_partial { format!("≥ {sum}") } else { sum }
     }
 
+    /// Adds one broker's part.
     fn add(&mut self, part: &Topic) {
         self.bytes += part.leader_bytes;
         self.bytes_with_replicas += part.replica_bytes;
@@ -106,6 +108,7 @@ pub(crate) async fn gather(
             Ok(response) => response,
             Err(error) => {
                 context.missing(format!("Sizes and rates leave out broker {broker}: {error}"));
+                // A broker that rejects the request is running.
                 if !crate::survey::is_rejection(&error) {
                     unreachable.push(broker);
                 }
@@ -113,6 +116,7 @@ pub(crate) async fn gather(
                 continue;
             }
         };
+        // Each broker counts all topics of the cluster, so the numbers are not added up.
         total = total.max(usize::try_from(response.topic_count).ok());
         for topic in &response.topics {
             topics.entry(topic.name.clone()).or_insert_with(|| Usage::of(topic)).add(topic);
@@ -140,6 +144,7 @@ pub(super) async fn until_visible(context: &Context, name: &str, is_applied: imp
         let brokers = active_brokers(&admin).await.unwrap_or_default();
         loop {
             let responses = admin.describe_activity(&brokers, &request).await;
+            // Brokers that fail are not waited for.
             if responses
                 .values()
                 .flatten()
@@ -155,5 +160,6 @@ pub(super) async fn until_visible(context: &Context, name: &str, is_applied: imp
 }
 
 async fn active_brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
-    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect())
+    let include_fenced = false;
+    Ok(admin.describe_cluster(include_fenced).await?.nodes.iter().map(|node| node.node.id).collect())
 }

@@ -74,6 +74,8 @@ pub(crate) struct Acls {
 }
 
 impl Acls {
+    /// `refresh` is the age at which a copy expires. `fallback` has the service's own settings, for those that the
+    /// brokers do not reveal.
     pub(crate) fn new(admin: Admin, refresh: Duration, fallback: BrokerSettings) -> Acls {
         Acls {
             admin: admin.within(LOAD_TIMEOUT),
@@ -91,12 +93,16 @@ impl Acls {
         Some(self.fallback.subject_claim.as_str()).filter(|claim| *claim != DEFAULT_SUBJECT_CLAIM)
     }
 
+    /// Returns a copy of the ACLs, after a refresh if it has expired. If that fails, the old copy serves for up to
+    /// `MAX_STALENESS`, and then the result is 503.
     pub(crate) async fn current(&self) -> Result<Arc<Snapshot>, HttpError> {
         let now = self.clock.monotonic();
         if let Some(snapshot) = self.loaded_within(now, self.refresh) {
             return Ok(snapshot);
         }
+
         // While one request refreshes a copy that has only just expired, the others do not wait for it.
+        // During an outage, they do not wait for as long as the copy may be used at all.
         let has_failed = !self.retry_at.lock().is_zero();
         let grace = if has_failed { MAX_STALENESS } else { self.refresh };
         if self.refreshing.available_permits() == 0
@@ -104,7 +110,9 @@ impl Acls {
         {
             return Ok(snapshot);
         }
+
         let _turn = self.refreshing.acquire().await;
+        // Another request may have refreshed the copy, or failed to, while this one waited.
         if self.loaded_within(now, self.refresh).is_none() && self.clock.monotonic() >= *self.retry_at.lock() {
             Box::pin(self.reload()).await;
         }
@@ -112,10 +120,12 @@ impl Acls {
         self.loaded_within(now, self.refresh + MAX_STALENESS).ok_or_else(unavailable)
     }
 
+    /// The copy, if it is younger than `age`.
     fn loaded_within(&self, now: Duration, age: Duration) -> Option<Arc<Snapshot>> {
         self.snapshot.lock().clone().filter(|snapshot| now < snapshot.loaded_at + age)
     }
 
+    /// Replaces the copy. A failure keeps the old one, and delays the next attempt.
     async fn reload(&self) {
         match self.load().await {
             Ok(snapshot) => {
@@ -133,6 +143,7 @@ impl Acls {
         }
     }
 
+    /// Reads the ACLs, and the broker settings too if those are older than `SETTINGS_REFRESH`.
     async fn load(&self) -> Result<Snapshot, AdminError> {
         let loaded_at = self.clock.monotonic();
         let previous =
@@ -141,6 +152,8 @@ impl Acls {
             Some(previous) => (previous.broker.clone(), previous.settings_loaded_at),
             None => (self.broker_settings().await?, loaded_at),
         };
+        // The epoch invalidates cached decisions when an authorizer changes. This one never does, because each load
+        // builds a new one.
         let authorizer = match self.admin.describe_acls(&AclFilter::default()).await {
             Ok(acls) => Authorizer::Standard(StandardAuthorizer {
                 super_users: broker.super_users.clone(),
@@ -148,16 +161,19 @@ impl Acls {
                 acls: Arc::new(AclIndex::new(acls)),
                 epoch: 0,
             }),
+            // The cluster has no authorizer.
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Authorizer::AllowEveryone,
             Err(error) => return Err(error),
         };
         Ok(Snapshot { authorizer: Arc::new(authorizer), broker, loaded_at, settings_loaded_at })
     }
 
+    /// Reads the settings from the first broker that responds.
     /// Apache Kafka hides the values of the authorizer's keys. The service's own keys stand in for hidden values.
     async fn broker_settings(&self) -> Result<BrokerSettings, AdminError> {
         let mut failure = AdminError::Unanswered("describe_configs");
-        for node in self.admin.describe_cluster(false).await?.nodes {
+        let include_fenced = false;
+        for node in self.admin.describe_cluster(include_fenced).await?.nodes {
             let resource = ConfigResource::broker(node.node.id);
             match self.admin.describe_configs([resource], DescribeConfigs::default()).await.into_values().next() {
                 Some(Ok(entries)) => {
@@ -169,6 +185,7 @@ impl Acls {
                     }
                     return Ok(settings);
                 }
+                // The service may not read the brokers' configuration, so only its own keys count.
                 Some(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                     return Ok(self.fallback.clone());
                 }

@@ -25,24 +25,30 @@ impl LoginCheck {
     }
 
     /// Connects to the first server that responds.
+    /// Without SASL settings, it also checks whether the listener is of the expected kind.
     pub async fn run(&self, software_name: &'static str) -> Result<(), ConnectError> {
         let servers = &self.client.bootstrap_servers;
         let mut connection = log_in(&RawDialer::for_brokers(self.client.clone(), software_name), servers).await?;
+        // The connection has authenticated, which shows all.
         if matches!(self.client.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
             return Ok(());
         }
 
         // A SASL listener responds to ApiVersions from anyone. Only a handshake shows which kind of listener this is.
         let failure = |reason| ConnectError { address: servers.join(","), reason };
+        // Any mechanism will do, because the response lists the enabled ones.
         let mechanism = self.mechanisms.first().unwrap_or(&Mechanism::OAuthBearer).name().into();
-        let response = match call(&mut *connection.stream, 1, &SaslHandshakeRequest { mechanism }).await {
+        let handshake_version = 1;
+        let response = match call(&mut *connection.stream, handshake_version, &SaslHandshakeRequest { mechanism }).await
+        {
             Ok(response) => response,
             Err(Failure::Unavailable(cause)) if !self.mechanisms.is_empty() => {
                 return Err(failure(ConnectFailure::Unreachable(cause)));
             }
-            // Some servers close a connection at a request that the listener does not support.
+            // Some servers close a connection at a request that the listener does not support, so this is no failure.
             Err(_) => return Ok(()),
         };
+        // Only a SASL listener responds with one of these two codes.
         let has_sasl =
             matches!(ErrorCode::from_code(response.error_code), ErrorCode::None | ErrorCode::UnsupportedSaslMechanism);
         let enabled = Vec::from_iter(response.mechanisms.iter().map(|name| name.as_str()));
@@ -53,6 +59,7 @@ impl LoginCheck {
     }
 
     /// `enabled` is `None` for a listener without SASL.
+    /// Returns what is wrong with the listener, if anything. Without `mechanisms`, the check expects one without SASL.
     fn problem(&self, enabled: Option<&[&str]>) -> Option<String> {
         match (self.mechanisms.first(), enabled) {
             (None, None) => None,

@@ -37,6 +37,7 @@ pub(crate) enum Failure {
 
 /// Connects and authenticates to the first of the servers that responds. Rejected credentials end the search.
 pub async fn log_in(dialer: &RawDialer, servers: &[String]) -> Result<RawConnection, ConnectError> {
+    // This error is returned only if the list is empty.
     let reason = ConnectFailure::Configuration("no server is configured".to_owned());
     let mut failure = ConnectError { address: String::new(), reason };
     for server in servers {
@@ -54,6 +55,7 @@ pub async fn log_in(dialer: &RawDialer, servers: &[String]) -> Result<RawConnect
 }
 
 impl Login {
+    /// `password_mechanism` is the SASL mechanism for callers' passwords. Without one, only tokens are accepted.
     pub(crate) fn new(mut client: ClientConfig, uses_tls: bool, password_mechanism: Option<Mechanism>) -> Login {
         // `sasl.jaas.config` takes precedence over the caller's name and password, so it must not remain.
         client.sasl_jaas_config = None;
@@ -63,6 +65,7 @@ impl Login {
     }
 
     /// The settings of a client that authenticates with a caller's password or token.
+    /// `None` for other credentials, and for a password if there is no mechanism for it.
     pub(crate) fn client_of(&self, credentials: Credentials) -> Option<ClientConfig> {
         let mut client = self.client.clone();
         client.security_protocol =
@@ -89,6 +92,8 @@ impl Login {
         client
     }
 
+    /// Verifies a password by authenticating with it. The result is always `None`, because the caller's name is its
+    /// principal and no broker reports another.
     pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<Option<Principal>, HttpError> {
         let credentials = Credentials::Basic { user: user.to_owned(), password: password.to_owned() };
         let Some(client) = self.client_of(credentials) else {
@@ -105,6 +110,7 @@ impl Login {
     pub(crate) async fn with_token(&self, token: &str) -> Result<Option<Principal>, HttpError> {
         let dialer = RawDialer::for_brokers(self.client_without_sasl(), SOFTWARE_NAME);
         let mut failure = Failure::Unavailable("timed out".to_owned());
+        // Each server is tried alone, so that a failure after the connection also leads to the next.
         for server in self.client.bootstrap_servers.chunks(1) {
             let attempt = async { present_token(log_in(&dialer, server).await?, token).await };
             match tokio::time::timeout(BROKER_TIMEOUT, attempt).await {
@@ -138,15 +144,21 @@ impl From<Failure> for HttpError {
     }
 }
 
+/// Authenticates with OAUTHBEARER on a connection that has not started SASL. Returns the principal if the broker
+/// reports it.
 async fn present_token(mut connection: RawConnection, token: &str) -> Result<Option<Principal>, Failure> {
     let handshake = SaslHandshakeRequest { mechanism: Mechanism::OAuthBearer.name().into() };
-    if !ErrorCode::from_code(call(&mut *connection.stream, 1, &handshake).await?.error_code).is_none() {
+    let handshake_version = 1;
+    if !ErrorCode::from_code(call(&mut *connection.stream, handshake_version, &handshake).await?.error_code).is_none() {
         return Err(Failure::Rejected);
     }
-    let auth_bytes = bearer_token(token, &BTreeMap::new()).map_err(|_| Failure::Rejected)?.into();
+
+    let no_extensions = BTreeMap::new();
+    let auth_bytes = bearer_token(token, &no_extensions).map_err(|_| Failure::Rejected)?.into();
     let mut request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
     let mut apis = connection.api_versions.api_keys.iter();
-    // Version 2 has tagged fields. Brokers have supported version 1 since Kafka 2.2.
+    // Version 2 has tagged fields, in which Vltava's request for the principal travels. Brokers have supported
+    // version 1 since Kafka 2.2.
     let has_tags = apis.any(|api| api.api_key == Api::SaslAuthenticate.code() && api.max_version >= 2);
     request.set_wants_principal(has_tags);
     let response = call(&mut *connection.stream, if has_tags { 2 } else { 1 }, &request).await?;
@@ -157,6 +169,7 @@ async fn present_token(mut connection: RawConnection, token: &str) -> Result<Opt
     }
 }
 
+/// The principal and its groups from Vltava's tagged fields. `None` if the broker has sent none.
 fn reported_principal(response: &SaslAuthenticateResponse) -> Result<Option<Principal>, Failure> {
     let Some(name) = response.principal() else { return Ok(None) };
     let groups = response.principal_groups().unwrap_or("[]");
@@ -164,6 +177,7 @@ fn reported_principal(response: &SaslAuthenticateResponse) -> Result<Option<Prin
     principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
 }
 
+/// Sends one request on a raw connection, and reads its response. Every error is `Failure::Unavailable`.
 pub(crate) async fn call<R: Request>(
     stream: &mut dyn Stream,
     version: i16,
@@ -172,10 +186,14 @@ pub(crate) async fn call<R: Request>(
     fn failed(error: impl std::fmt::Display) -> Failure {
         Failure::Unavailable(error.to_string())
     }
-    let frame =
-        request_frame(0, Some(SOFTWARE_NAME), version, request).and_then(wire::Encoded::into_bytes).map_err(failed)?;
+    // Only one request is in flight, so the correlation id is always the same and is not checked.
+    let correlation_id = 0;
+    let frame = request_frame(correlation_id, Some(SOFTWARE_NAME), version, request)
+        .and_then(wire::Encoded::into_bytes)
+        .map_err(failed)?;
     stream.write_all(&frame).await.map_err(failed)?;
     stream.flush().await.map_err(failed)?;
+
     let mut prefix = [0; LENGTH_SIZE];
     stream.read_exact(&mut prefix).await.map_err(failed)?;
     let length = frame_length(prefix).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
@@ -186,6 +204,7 @@ pub(crate) async fn call<R: Request>(
 
 /// The principal of a token that the cluster has accepted.
 pub(crate) fn token_principal(token: &str, claim: &str) -> Result<Principal, HttpError> {
+    // The claims are the second part of a JWT. The cluster has already verified the token.
     let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
     let claims = claims.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
     let subject = claims.as_ref().and_then(|claims| claims.get(claim)?.as_str()).map(str::trim);

@@ -59,6 +59,8 @@ impl Access for ClusterAccess {
             }
             Credentials::Certificate(principal) => principal,
             Credentials::Basic { user, password } => self.verifier.password(&user, &password).await?,
+            // The principal is the one that the broker reports, unless the service names a claim of its own. Apache
+            // Kafka reports none, so the token's subject claim decides there.
             Credentials::Bearer(token) => match (self.verifier.token(&token).await?, self.acls.own_subject_claim()) {
                 (Some(reported), None) => reported,
                 (Some(reported), Some(claim)) => {

@@ -26,6 +26,8 @@ impl Origin {
     }
 
     /// `state_topic` is the topic that only the service's instances may write.
+    /// The header's user counts only if the sender is such an instance. Otherwise the claimed address is kept beside
+    /// the verified one.
     pub fn of(caller: &Caller, headers: &HeaderMap, state_topic: &str) -> Origin {
         let agent = headers.get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
         let mut origin = Origin {
@@ -79,6 +81,7 @@ fn forwarded(headers: &HeaderMap) -> Option<[String; 3]> {
     serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()
 }
 
+/// Whether the sender is an instance of the service, which may name the caller of a request that it forwards.
 /// A password or a token is forwarded. For a caller with a certificate, an instance presents its own. It gains nothing
 /// by naming another caller, because it could write the change to the topic itself.
 fn speaks_for_others(sender: &Caller, state_topic: &str) -> bool {

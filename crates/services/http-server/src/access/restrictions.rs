@@ -67,6 +67,7 @@ const LIMITING_TLS_KEYS: [&str; 2] = ["ssl.enabled.protocols", "ssl.cipher.suite
 /// The prefixes under which `CLIENT_AUTH_KEYS` work.
 const TLS_PREFIXES: [&str; 4] = ["", "listeners.https.", "listener.name.https.", "admin.listeners.https."];
 
+/// Whether `key` is `name` itself or under a prefix, other than one of a plug-in or another system.
 fn is_form_of(key: &str, name: &str) -> bool {
     let has_name = key.strip_suffix(name).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'));
     has_name && !FOREIGN_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
@@ -95,14 +96,17 @@ pub(crate) fn asks_for_credentials(properties: &Properties) -> bool {
 
 /// Fails for the first key that restricts access and would have no effect.
 pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), ConfigError> {
+    // The class for passwords is harmless because `http.authentication` takes its place.
     let is_harmless = |key: &str, class: &str| {
         let name = class.trim().rsplit('.').next().unwrap_or_default();
         let is_replaced = name == BASIC_AUTH_CLASS && key.ends_with("rest.extension.classes");
         name.is_empty() || is_replaced || HARMLESS_CLASSES.iter().any(|start| name.starts_with(start))
     };
+
     for (name, restricts, remedy) in UNSUPPORTED {
+        // The roles `*` and `**` admit every authenticated user.
         let mut restricting = forms(properties, name).filter(|(key, value)| match restricts {
-            UnlessItIs(inert) => !value.eq_ignore_ascii_case(inert),
+            UnlessItIs(harmless_value) => !value.eq_ignore_ascii_case(harmless_value),
             WithClasses => !value.split(',').all(|class| is_harmless(key, class)),
             WithOrigins => {
                 !value.eq_ignore_ascii_case("false") && get(properties, "access.control.allow.origin").is_some()
@@ -114,6 +118,7 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
         }
     }
 
+    // A listener's demand for certificates would be ignored under any other prefix than those of `TLS_PREFIXES`.
     for name in CLIENT_AUTH_KEYS {
         for (key, value) in forms(properties, name).filter(|(key, _)| key.to_ascii_lowercase().starts_with("listener"))
         {
@@ -128,6 +133,8 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
 
 /// With a key that starts with `listeners.https.`, the listeners take no plain `ssl.*` keys. Those that exclude callers
 /// must still apply, unless a key of their pair has that prefix too.
+/// Returns the properties with these keys copied under that prefix. For Connect, it also drops the keys
+/// `listener.name.https.*` that would override the worker's own.
 pub(crate) fn with_tls_restrictions(service: Service, properties: &Properties) -> Properties {
     let prefixed = |name: &str| format!("listeners.https.{name}");
     let has_prefix = properties.keys().any(|key| key.starts_with("listeners.https."));

@@ -78,6 +78,7 @@ impl HttpSettings {
         restrictions::check(service, properties)?;
         let mut tls_keys = restrictions::with_tls_restrictions(service, properties);
         let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
+        // These keys serve the calls to peers, unless `http.peer.*` has keys for those.
         tls_keys.retain(|key, _| {
             ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|prefix| key.starts_with(prefix))
         });
@@ -85,6 +86,7 @@ impl HttpSettings {
         let peer_keys = Properties::from_iter(peer_keys.map(|(key, value)| (key.to_owned(), value.clone())));
 
         let requires_authentication = requires_authentication(service, properties, cluster)?;
+        // The console's sessions authenticate its users themselves.
         let verifies = requires_authentication && service != Service::Console;
         let authentication = verifies.then(|| authentication(properties, cluster, &server)).transpose()?;
         let (group_key, default_group) = service.group();
@@ -145,6 +147,7 @@ impl HttpSettings {
     }
 
     /// A listener on which anyone on the network acts with the service's permissions, although no key says so.
+    /// Returns the first such listener. It is neither on loopback nor protected by a login or a client certificate.
     pub fn accidental_listener(&self) -> Option<&Listener> {
         let checks_certificates = self.server.tls.as_ref().is_some_and(|tls| tls.requires_certificates());
         let is_closed = |listener: &&Listener| listener.is_local() || (listener.is_https && checks_certificates);
@@ -199,6 +202,8 @@ fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
     ConfigError(format!("`{key}` cannot be `{value}`: expected {expected}"))
 }
 
+/// Decides by `http.authentication`. With `auto`, callers must authenticate if the service's own connection does, or if
+/// a key asks for credentials.
 fn requires_authentication(
     service: Service,
     properties: &Properties,
@@ -207,7 +212,7 @@ fn requires_authentication(
     let uses_sasl = matches!(cluster.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
     match get_or_default(properties, AUTHENTICATION).to_ascii_lowercase().as_str() {
         "required" => return Ok(true),
-        // The console has no credentials that it could use for its users.
+        // The console has no credentials that it could use for its users, so on a SASL listener they must log in.
         "none" => return Ok(service == Service::Console && uses_sasl),
         "auto" => {}
         other => return Err(invalid(AUTHENTICATION, other, "auto, required or none")),
@@ -221,6 +226,7 @@ fn requires_authentication(
         || (cluster.security_protocol == SecurityProtocol::Ssl && has_certificate))
 }
 
+/// Reads how callers are verified: at a SASL listener, by their certificates, or both. Fails if neither is possible.
 fn authentication(
     properties: &Properties,
     cluster: &ClientConfig,
@@ -247,6 +253,8 @@ fn authentication(
     })
 }
 
+/// The check of the listener that verifies callers, for `--check`. It is not needed if that is the service's own
+/// listener, and callers can use a password or a certificate.
 fn check_of(login: &Login, properties: &Properties, server: &ServerConfig) -> Option<LoginCheck> {
     let has_own_keys =
         [LOGIN_SERVERS, LOGIN_PROTOCOL, LOGIN_MECHANISM].iter().any(|key| get(properties, key).is_some());
@@ -271,6 +279,7 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
         (Some(name), _) => return Err(invalid(LOGIN_PROTOCOL, name, "SASL_PLAINTEXT or SASL_SSL")),
         (None, SecurityProtocol::SaslSsl) => true,
         (None, SecurityProtocol::SaslPlaintext) => false,
+        // The service's own connection has no SASL, and no key names another protocol.
         (None, _) => return Ok(None),
     };
     let mechanism = match get(properties, LOGIN_MECHANISM) {
@@ -285,5 +294,6 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
     if let Some(servers) = get(properties, LOGIN_SERVERS) {
         client.bootstrap_servers = ClientConfig::new(servers).bootstrap_servers;
     }
+    // With a mechanism that takes no password, callers can use only tokens.
     Ok(Some(Login::new(client, uses_tls, mechanism.filter(|mechanism| mechanism.takes_password()))))
 }

@@ -18,7 +18,9 @@ const CONNECTOR_GROUPS: &str = "connect-";
 const LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
 
 impl Identity {
-    /// The tasks' clients, and a group in which no connector can pose as a worker.
+    /// Adds keys to a worker's `given` ones. `servers` are the worker's brokers.
+    /// They give the tasks' clients the connectors' certificate, and the workers a group in which no connector can pose
+    /// as a worker.
     pub(super) fn add_connectors(
         &self,
         added: &mut Expansion,
@@ -26,6 +28,7 @@ impl Identity {
         servers: &str,
     ) -> Result<(), ConfigError> {
         let mut prefixes = vec!["producer.", "consumer.", "admin."];
+        // A client with security keys or brokers of its own inherits nothing.
         prefixes.retain(|prefix| {
             let own = with_prefix(given, prefix);
             !has_security_keys(&own) && !names_other_brokers(&own, servers)
@@ -45,6 +48,7 @@ impl Identity {
         for prefix in prefixes {
             added.add(prefix, client.clone());
         }
+        // Before the start, each login is checked for a super user's rights.
         added.logins.push(with_servers(client, servers));
         Ok(())
     }
@@ -64,6 +68,7 @@ impl ConnectorIdentity {
     pub fn of(worker: &Properties) -> Option<ConnectorIdentity> {
         Some(ConnectorIdentity {
             identity: Identity::of(worker)?,
+            // `None` stands for a worker in a process of its own, outside a node.
             servers: process_servers(Service::Connect, worker, None),
             registry: get(worker, URL_KEY).unwrap_or_default().to_owned(),
         })
@@ -85,6 +90,7 @@ impl ConnectorIdentity {
     /// The keys to set in a registry's client that a connector configures with the keys `own`.
     pub fn for_connector(&self, own: &Properties) -> Properties {
         let Some(urls) = get(own, URL_KEY) else { return self.for_worker(own) };
+        // A registry that is not the worker's must not get the certificate.
         let mut known = split_list(urls);
         known.retain(|url| is_within(url, &self.registry));
         if known.is_empty() {
@@ -112,6 +118,7 @@ impl ConnectorIdentity {
 
         let prefixed = with_prefix(own, REGISTRY_PREFIX);
         if !has_security_keys(&prefixed) {
+            // A client with a password or a token only needs to trust the registry, and presents no certificate.
             let has_login = LOGIN_KEYS.iter().any(|key| get(own, key).or_else(|| get(&prefixed, key)).is_some());
             let stores = match has_login {
                 true => self.identity.trust_store(TRUST_FILE),

@@ -117,6 +117,7 @@ impl Identity {
     }
 
     /// The keys that a node's own listeners inherit, and a warning if `public.pem` is left unused.
+    /// `public.pem` is an optional certificate for the listener `CLIENT`. The node also inherits the revocation list.
     pub fn expand_for_node(&self, node: &Settings) -> (Properties, Option<String>) {
         let mut added = Expansion::default();
         if node.explicit(CRL_KEY).is_none() && self.needs_list() {
@@ -128,13 +129,14 @@ impl Identity {
         }
 
         let prefix = format!("listener.name.{}.", CLIENT_LISTENER.to_lowercase());
-        let own = Vec::from_iter(node.with_prefix(&prefix).into_iter().map(|(key, _)| key));
-        // The name of a SASL mechanism may come first.
-        let Some(key) = own.iter().find(|key| is_security_key(key) || key.contains(".sasl.")) else {
+        let listener_keys = Vec::from_iter(node.with_prefix(&prefix).into_iter().map(|(key, _)| key));
+        // A listener with a security key of its own inherits nothing. The name of a SASL mechanism may come first.
+        let Some(key) = listener_keys.iter().find(|key| is_security_key(key) || key.contains(".sasl.")) else {
             added.add(&prefix, self.key_store(PUBLIC_FILE));
             return (added.keys, None);
         };
-        let has_key_store = own.iter().any(|key| key.starts_with("ssl.keystore."));
+        // A listener with its own key store is not meant to present the file, and needs no warning.
+        let has_key_store = listener_keys.iter().any(|key| key.starts_with("ssl.keystore."));
         let warning = format!(
             "the listener {CLIENT_LISTENER} does not present {}, because it has `{prefix}{key}`: set \
              `{prefix}ssl.keystore.location` to that file",
@@ -164,26 +166,28 @@ impl Identity {
 
         let mut added = Expansion::default();
         let servers = process_servers(service, given, node);
-        let is_elsewhere = client_keys(service, given).any(|client| names_other_brokers(&client, &servers));
-        let inherits = !is_elsewhere && !client_keys(service, given).any(|client| has_security_keys(&client));
+        let uses_other_brokers = client_keys(service, given).any(|client| names_other_brokers(&client, &servers));
+        let inherits = !uses_other_brokers && !client_keys(service, given).any(|client| has_security_keys(&client));
         if inherits {
             self.add_connection(&mut added, service, given, node, &servers)?;
         }
-        if !is_elsewhere {
+        if !uses_other_brokers {
             self.add_registry_client(&mut added, service, given);
         }
         self.add_https(&mut added, service, given, node);
         match service {
             Service::Connect => self.add_connectors(&mut added, given, &servers)?,
-            Service::Proxy if !is_elsewhere => added.keys.extend(self.proxy_secret(given)?),
+            Service::Proxy if !uses_other_brokers => added.keys.extend(self.proxy_secret(given)?),
             _ => {}
         }
-        // The list applies to the whole process, so a service in a node has the node's.
+        // The revocation list applies to the whole process, so a service in a node has the node's.
         if node.is_none() && self.needs_list() {
             added.set(CRL_KEY, self.path(CRL_FILE));
         }
+        // The given keys stay as they are, except that `listeners` may get a scheme.
         added.keys.retain(|key, _| key == "listeners" || !given.contains_key(key));
 
+        // No certificate of the service may be that of a node or of another super user.
         if inherits || added.has_login() {
             privileges::check_key_stores(given, &added.keys, node)?;
         }
@@ -199,7 +203,7 @@ impl Identity {
         node: Option<HostNode<'_>>,
         servers: &str,
     ) -> Result<(), ConfigError> {
-        // Its sessions connect with the logins of their users.
+        // The console's sessions connect with the logins of their users, so it only needs to trust the brokers.
         if service == Service::Console {
             added.add("", self.trust_store(TRUST_FILE));
             return Ok(());
@@ -226,6 +230,7 @@ impl Identity {
         Ok(())
     }
 
+    /// Adds the stores of the service's own client of the Schema Registry.
     /// The proxy presents no certificate to the registry, because it uses the login of its caller.
     fn add_registry_client(&self, added: &mut Expansion, service: Service, given: &Properties) {
         if has_security_keys(&with_prefix(given, REGISTRY_PREFIX)) {
@@ -238,6 +243,8 @@ impl Identity {
         }
     }
 
+    /// Makes listeners without a scheme use HTTPS, and adds their stores. A service with any TLS key of its own gets
+    /// nothing.
     fn add_https(&self, added: &mut Expansion, service: Service, given: &Properties, node: Option<HostNode<'_>>) {
         let prefixes = ["ssl.", HTTPS_PREFIX, "listener.name.https."];
         if given.keys().any(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))) {
@@ -255,8 +262,8 @@ impl Identity {
         let mut listeners = urls.iter().chain(&admin_urls).filter_map(|url| Listener::parse(url).ok());
         let Some(listener) = listeners.find(|listener| listener.is_https) else { return };
 
-        let own = certificate_file(service.name());
-        added.add(HTTPS_PREFIX, self.key_store(if self.has(PUBLIC_FILE) { PUBLIC_FILE } else { &own }));
+        let own_certificate = certificate_file(service.name());
+        added.add(HTTPS_PREFIX, self.key_store(if self.has(PUBLIC_FILE) { PUBLIC_FILE } else { &own_certificate }));
         if service == Service::Registry {
             // The company's CA may vouch for a server, but never for a caller or a forwarding peer.
             added.add(HTTPS_PREFIX, self.trust_store(CA_FILE));
@@ -265,10 +272,12 @@ impl Identity {
             if let Some(rules) = node.map(|node| node.services_value(MAPPING_KEY)).filter(|rules| rules != "DEFAULT") {
                 added.set(&format!("{HTTPS_PREFIX}{MAPPING_KEY}"), rules);
             }
+            // These are the stores with which an instance forwards requests to its peers.
             if !has_security_keys(&with_prefix(given, PEER_PREFIX)) {
-                added.add(PEER_PREFIX, self.stores(&own));
+                added.add(PEER_PREFIX, self.stores(&own_certificate));
             }
         } else if service != Service::Console {
+            // The service verifies the peers that it calls with its listeners' trust store.
             added.add(HTTPS_PREFIX, self.trust_store(TRUST_FILE));
         }
 
@@ -278,6 +287,8 @@ impl Identity {
         }
     }
 
+    /// The key `peer.secret` with the text of the directory's secret file. `None` if the key is given, or there is no
+    /// file.
     fn proxy_secret(&self, given: &Properties) -> Result<Option<(String, String)>, ConfigError> {
         if given.contains_key(SECRET_KEY) || !self.has(SECRET_FILE) {
             return Ok(None);
@@ -290,6 +301,7 @@ impl Identity {
         Ok(Some((SECRET_KEY.to_owned(), text.trim().to_owned())))
     }
 
+    /// The keys of a Kafka client that authenticates with this certificate file.
     fn kafka_client(&self, certificate: &str) -> Properties {
         let mut keys = self.stores(certificate);
         keys.insert("security.protocol".to_owned(), "SSL".to_owned());
@@ -317,6 +329,7 @@ impl Identity {
         self.directory.join(file).display().to_string()
     }
 
+    /// Whether the process must load the certificate revocation list.
     /// `vltava setup` always installs a revocation list. If that is gone, the start must fail, because the process would
     /// otherwise accept the revoked keys again.
     fn needs_list(&self) -> bool {
@@ -335,6 +348,7 @@ impl HostNode<'_> {
         Some(Listener::parse(&address).ok()?.host)
     }
 
+    /// The value of a broker key for the listener `SERVICES`, for no particular SASL mechanism.
     fn services_value(self, key: &str) -> String {
         self.settings.listener_value(SERVICES_LISTENER, None, key).text().unwrap_or_default().to_owned()
     }
@@ -342,6 +356,7 @@ impl HostNode<'_> {
 
 /// Adds the keys of the SASL listener that verifies callers, if there is one.
 fn add_verification(added: &mut Expansion, given: &Properties, node: Option<HostNode<'_>>) {
+    // The file names the servers. These defaults are dropped later if it has the keys too.
     if get(given, LOGIN_SERVERS).is_some() {
         added.set(LOGIN_PROTOCOL, "SASL_SSL");
         added.set(LOGIN_MECHANISM, DEFAULT_MECHANISM);
@@ -357,6 +372,7 @@ fn add_verification(added: &mut Expansion, given: &Properties, node: Option<Host
     let enabled = node.settings.listener_value(CLIENT_LISTENER, None, "sasl.enabled.mechanisms");
     let mechanisms = enabled.items().iter().filter_map(|name| Mechanism::parse(name));
     let with_password = mechanisms.filter(|mechanism| mechanism.takes_password());
+    // The default mechanism is preferred, and otherwise the first that takes a password.
     if let Some(mechanism) = with_password.min_by_key(|mechanism| mechanism.name() != DEFAULT_MECHANISM) {
         added.set(LOGIN_MECHANISM, mechanism.name());
     }
@@ -374,7 +390,7 @@ fn listener_protocol(node: &Settings, name: &str) -> Option<SecurityProtocol> {
 /// The brokers of the process in which a service runs.
 fn process_servers(service: Service, given: &Properties, node: Option<HostNode<'_>>) -> String {
     if let Some(node) = node {
-        // A console that names brokers has always needed its own security keys too.
+        // A console that names brokers needs its own security keys too. With an empty list, any broker is another one.
         return (node.address_of)(SERVICES_LISTENER).filter(|_| service != Service::Console).unwrap_or_default();
     }
     let prefixed = get(given, &format!("{}{SERVERS_KEY}", service.client_prefix()));
@@ -395,7 +411,7 @@ fn client_keys(service: Service, given: &Properties) -> impl Iterator<Item = Pro
             clients[0].entry(key.to_owned()).or_insert_with(|| value.clone());
         }
     }
-    // This key describes the tokens of callers.
+    // This key describes the tokens of callers, so it does not count as a security key of the client.
     clients[0].remove("sasl.oauthbearer.sub.claim.name");
     clients.into_iter()
 }
@@ -410,6 +426,7 @@ fn has_security_keys(client: &Properties) -> bool {
 
 /// Whether a client's keys name a server that is not among the comma-separated `own`.
 fn names_other_brokers(client: &Properties, own: &str) -> bool {
+    // librdkafka's names for the keys count too.
     with_java_names(client).iter().any(|(key, value)| match key.trim() {
         SERVERS_KEY => !is_within(value, own),
         "bootstrap.controllers" => !value.trim().is_empty(),

@@ -36,6 +36,7 @@ pub enum PrivilegeError {
 }
 
 /// Rejects the key stores of nodes and of other super users, also for HTTPS: forwarding presents that certificate.
+/// `given` are the service's own keys, and `added` those that it inherits. Only in a node is `super.users` known.
 pub(super) fn check_key_stores(
     given: &Properties,
     added: &Properties,
@@ -59,6 +60,7 @@ pub(super) fn check_key_stores(
 /// The principal of a PEM file if it is a super user. The key that names an unusable file reports that.
 fn super_user_of(file: &str, node: HostNode<'_>) -> Option<Principal> {
     let bytes = Disk::os().read_bounded(Path::new(file), store::MAX_STORE_BYTES).ok()?;
+    // One file has both the key and the chain, and no password.
     let identity = store::identity_of_pem(&bytes, &bytes, None).ok()?;
     let subject = tls::subject(identity.chain.first()?)?;
     let rules = MappingRules::parse(&node.services_value(MAPPING_KEY)).ok()?;
@@ -84,16 +86,20 @@ impl Expansion {
     }
 }
 
+/// Whether the client with these keys has a super user's rights on a cluster with an authorizer. The error is why that
+/// is unknown.
 async fn is_super_user(keys: &Properties) -> Result<bool, String> {
     let (config, _) = AdminConfig::from_properties(keys).map_err(|error| error.to_string())?;
     let allowed = cluster_operations(&config.client).await?;
-    // No role has ClusterAction, and with Alter a principal can grant itself everything else.
+    // No role has ClusterAction, and with Alter a principal can grant itself everything else. So a principal with both
+    // counts as a super user.
     if ![Operation::ClusterAction, Operation::Alter].iter().all(|operation| allowed & (1 << operation.code()) != 0) {
         return Ok(false);
     }
 
     // Without an authorizer, every caller has these rights itself.
     let admin = Admin::new(config).map_err(|error| error.to_string())?.within(REQUEST_TIMEOUT);
+    // The request only serves to find out whether the cluster has an authorizer.
     match admin.describe_acls(&AclFilter::default()).await {
         Ok(_) => Ok(true),
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
@@ -106,7 +112,8 @@ async fn cluster_operations(client: &ClientConfig) -> Result<i32, String> {
     let dialer = RawDialer::for_brokers(client.clone(), SOFTWARE_NAME);
     let mut connection = log_in(&dialer, &client.bootstrap_servers).await.map_err(|error| error.to_string())?;
     let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    let response = match tokio::time::timeout(REQUEST_TIMEOUT, call(&mut *connection.stream, 0, &request)).await {
+    let version = 0;
+    let response = match tokio::time::timeout(REQUEST_TIMEOUT, call(&mut *connection.stream, version, &request)).await {
         Ok(Ok(response)) => response,
         Ok(Err(Failure::Unavailable(cause))) => return Err(cause),
         Ok(Err(Failure::Rejected)) | Err(_) => return Err("DescribeCluster got no response".to_owned()),
