@@ -94,6 +94,7 @@ pub(crate) fn with_aliases(command: Command) -> Command {
         "transaction",
         "user",
     ];
+    // A noun is a top-level command such as `topics`, and a verb is its subcommand such as `list`.
     command.mut_subcommands(|noun| {
         let singular = SINGULARS.into_iter().find(|singular| noun.get_name().strip_suffix('s') == Some(*singular));
         noun.aliases(singular).mut_subcommands(|verb| match verb.get_name() {
@@ -107,20 +108,25 @@ pub(crate) fn with_aliases(command: Command) -> Command {
 /// Replaces the one list of commands in the help by [`GROUPS`].
 pub(crate) fn grouped(command: Command) -> Command {
     let heading = *command.get_styles().get_header();
+    // Doubled braces become the placeholders of clap's template. `{heading}` starts the style, and `{heading:#}` ends
+    // it.
     let mut template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}", first_steps(&command));
     for (title, names) in GROUPS {
         // clap aligns and wraps each group as the subcommands of a command that exists only for that.
         let mut group = Command::new("vltava").disable_help_subcommand(true).help_template("{subcommands}");
         for name in names {
+            // A command that this build lacks has no description, and is left out.
             let about = command.find_subcommand(name).and_then(Command::get_about);
             group = group.subcommands(about.map(|about| Command::new(*name).about(about.clone())));
         }
+        // Writing to a `String` cannot fail.
         let _ = write!(template, "\n{heading}{title}:{heading:#}\n{}", group.render_help().ansi());
     }
     let _ = write!(template, "\n{heading}Options:{heading:#}\n{{options}}{{after-help}}");
     command.help_template(template).after_help(EXIT_CODES)
 }
 
+/// The section "First steps". Only a build with the feature `registry` has the demo.
 fn first_steps(command: &Command) -> String {
     let heading = *command.get_styles().get_header();
     let steps = FIRST_STEPS.split_inclusive('\n').filter(|line| cfg!(feature = "registry") || !line.contains("demo"));
@@ -130,6 +136,7 @@ fn first_steps(command: &Command) -> String {
 /// Stands for the spaces of an example while clap wraps the help, so that the example can be pasted.
 const UNBREAKABLE: &str = "\u{a0}";
 
+/// Keeps clap from wrapping the examples of all commands. `text` restores their spaces afterwards.
 pub(crate) fn with_whole_examples(command: Command) -> Command {
     let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let command = match text.split_once("Examples:\n") {
@@ -160,12 +167,15 @@ pub(crate) fn brief(command: Command) -> Command {
     command.help_template(template).mut_subcommands(brief_subcommand)
 }
 
+/// Hides the unusual flags and the examples of a command and its subcommands.
 fn brief_subcommand(command: Command) -> Command {
-    let chosen = BRIEF_FLAGS.iter().find(|(name, _)| *name == command.get_name()).map(|(_, flags)| *flags);
+    let brief_flags = BRIEF_FLAGS.iter().find(|(name, _)| *name == command.get_name()).map(|(_, flags)| *flags);
     let command = command.mut_args(|flag| {
-        let text = chosen.map(|flags| flags.iter().find(|(name, _)| Some(*name) == flag.get_long()));
+        // `None` if the command is not in `BRIEF_FLAGS`, and `Some(None)` if it is there without this flag.
+        let text = brief_flags.map(|flags| flags.iter().find(|(name, _)| Some(*name) == flag.get_long()));
         match text {
             _ if flag.is_positional() => flag,
+            // All listed flags go under one heading, each with its text on the same line.
             Some(Some((_, text))) => flag.help(*text).help_heading(None).next_line_help(false),
             Some(None) => flag.hide(true),
             None if flag.is_global_set() && RARE_FLAGS.contains(&flag.get_id().as_str()) => flag.hide(true),

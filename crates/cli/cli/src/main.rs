@@ -15,6 +15,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use serde_json::json;
 use terminal::exit::Failure;
 
+/// The text of `--version`. A quick build is a release build in which some crates are not optimized.
 const LONG_VERSION: &str = if terminal::quick_build::IS_QUICK {
     concat!(env!("VLTAVA_LONG_VERSION"), ", quick build")
 } else {
@@ -83,18 +84,24 @@ enum Command {
 
 fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
+    // Java options that Kafka's scripts would read from the environment take effect first. This may execute the program
+    // again.
     if let Err(failure) = terminal::java_options::apply(&words) {
         return failure.report();
     }
+    // The program acts as one of Apache Kafka's tools if its own name or its first argument names one.
     if let Some(code) = kafka_tools::run(&words) {
         return code;
     }
+
     // Search the raw arguments, so that the flag also applies to a usage error.
     let as_json = words.iter().any(|word| word == "--json");
     let report = if as_json { Failure::report_as_json } else { Failure::report };
     let (command, matches) = match arguments(words.clone()) {
         Ok((arguments, matches)) => (arguments.command, matches),
         Err(error) if let Some(failure) = missing_feature(&words, &error) => return report(failure),
+        // clap returns help and version texts as errors too, but only a real error goes to standard error. The JSON
+        // goes to standard output, and `exit` then prints clap's own message.
         Err(error) if as_json && error.use_stderr() => {
             terminal::tell(&format!("{}\n", json!({ "error": summary(&error) })));
             error.exit()
@@ -105,6 +112,7 @@ fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
+
     let result = match command {
         Command::Serve(command) => command.run(),
         Command::Dev(command) => command.run(),
@@ -154,7 +162,9 @@ fn main() -> ExitCode {
         Command::Completion(command) => command.run(command_line().subcommands(kafka_tools::commands())),
         Command::KafkaTools(command) => command.run(),
     };
+
     let code = result.unwrap_or_else(report);
+    // If a broker has denied a request, this prints the commands that grant the missing ACLs.
     terminal::grants::advise(&matches);
     code
 }
@@ -163,7 +173,9 @@ fn command_line() -> clap::Command {
     help::grouped(help::with_aliases(Arguments::command()))
 }
 
+/// Parses the command line. The raw words select the form of the help, because clap renders it while it parses.
 fn arguments(words: Vec<OsString>) -> Result<(Arguments, ArgMatches), clap::Error> {
+    // `vltava` without arguments shows the brief help too.
     let is_brief = words.len() < 2 || words.iter().any(|word| word == "-h");
     let command = if is_brief { help::brief(command_line()) } else { command_line() };
     let has_help = words.iter().any(|word| word == "--help" || word == "help");
@@ -184,6 +196,7 @@ fn missing_feature(words: &[OsString], error: &clap::Error) -> Option<Failure> {
         "tables" | "table" if !cfg!(feature = "tables") => "tables",
         _ => return None,
     };
+    // The word must be the top-level command. A misplaced one, as in `vltava topics sql`, keeps clap's error.
     let first = words.iter().skip(1).find(|word| *word != "help")?;
     (*first == *unknown).then(|| Failure::missing_feature(format!("`vltava {unknown}`"), feature))
 }

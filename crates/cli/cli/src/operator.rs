@@ -84,30 +84,38 @@ impl Operator {
     /// Runs until the process gets a signal.
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         let server = self.api_server()?;
+        // The values with a leading underscore are guards that must live as long as the operator runs.
         let _loggers = observe::Loggers::start(&self.log)?;
         block_on(async {
             let mut stop = Stop::new()?;
+            // These are three clients of the same cluster, so that neither Connect nor a move of replicas delays the
+            // other work.
             let cluster = || open(&self.kafka, &self.workers);
             let clusters = [cluster()?, cluster()?, cluster()?];
             let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
             let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
+            // The revocation lists need no CAs of their own, because the trust stores in use verify their signatures.
             let enforce = |file: &str| tls::RevocationFile::open(&http_client::OsFiles, file, Vec::new());
             let _revocations = self.crl_file.as_deref().map(enforce).transpose().map_err(Failure::new)?;
+            // Problems with this process's certificates are only logged: `None` means that no broker gets a report.
             tokio::spawn(health::certificates::watch_own_process("the operator".to_owned(), None));
             let _server = match &self.metrics_listener {
                 Some(listener) => Some(operator.serve_metrics(listener.clone()).await.map_err(Failure::new)?),
                 None => None,
             };
+            // `asked` completes at a stop signal.
             operator.run(pin!(stop.asked())).await;
             Ok(ExitCode::SUCCESS)
         })
     }
 
+    /// The flags with their defaults filled in. `has_connect` is true if a Connect worker is configured.
     fn settings(&self, namespace: &str, has_connect: bool) -> Settings {
         let cluster = &self.cluster;
         Settings {
             cluster: cluster.clone(),
             connect_cluster: has_connect.then(|| self.connect_cluster.as_ref().unwrap_or(cluster).clone()),
+            // The name that is recorded as the owner of the topics, users and connectors that this operator manages.
             owner: format!("operator:{namespace}/{cluster}"),
             lease: self.lease.clone().unwrap_or_else(|| format!("vltava-operator-{cluster}")),
             clients_ca: self.clients_ca.clone().unwrap_or_else(|| format!("{cluster}-clients-ca")),
@@ -119,6 +127,7 @@ impl Operator {
         }
     }
 
+    /// The Kubernetes API server that the flags name, or else that of the pod.
     fn api_server(&self) -> Result<ApiServer, Failure> {
         if let Some((url, namespace)) = self.kubernetes_url.clone().zip(self.namespace.clone()) {
             let ca_file = self.kubernetes_ca_file.clone();
@@ -129,6 +138,7 @@ impl Operator {
         let Some((host, port)) = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT")) else {
             return Err(Failure::usage("this is not a Kubernetes pod: give --kubernetes-url and --namespace"));
         };
+        // An IPv6 address needs brackets in a URL.
         let url =
             if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
         let files = Path::new(SERVICE_ACCOUNT);
@@ -147,6 +157,7 @@ fn name(text: &str) -> Result<String, &'static str> {
     operator::is_object_name(text).then(|| text.to_owned()).ok_or("expected lower-case letters, digits, `-` and `.`")
 }
 
+/// Accepts a text that can start an object's name. The appended letter stands for the user's name.
 fn prefix(text: &str) -> Result<String, &'static str> {
     name(&format!("{text}a")).map(|_| text.to_owned())
 }
@@ -164,6 +175,7 @@ fn listener(text: &str) -> Result<Listener, &'static str> {
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
+    // A negative duration becomes 0, which the range rejects.
     let interval = Duration::from_millis(u64::try_from(terminal::parse::duration(text)?).unwrap_or(0));
     let is_allowed = (Duration::from_secs(1)..=MAX_INTERVAL).contains(&interval);
     is_allowed.then_some(interval).ok_or_else(|| "expected a duration from 1s to 24h".to_owned())

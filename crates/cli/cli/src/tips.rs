@@ -59,6 +59,7 @@ fn flag_tips() -> [(&'static str, &'static [&'static str], String); 19] {
 
 /// Replaces clap's suggestion if a better one is known.
 pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
+    // Find the subcommands that were recognized, such as `["topics", "copy"]`.
     let mut command = root;
     let mut path = Vec::new();
     for word in words.iter().skip(1).skip_while(|word| *word == "help") {
@@ -73,6 +74,7 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
             text(ContextKind::InvalidSubcommand).and_then(|word| meant_command(root, &word, &path))
         }
         clap::error::ErrorKind::UnknownArgument => text(ContextKind::InvalidArg).and_then(|flag| {
+            // A flag is matched by its start, so that `--sep` also covers `--separator`.
             let is_meant = |starts: &[&str]| starts.iter().any(|start| flag.starts_with(start));
             flag_tips()
                 .into_iter()
@@ -90,9 +92,11 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
 }
 
 /// The command that has this word at another level, or under another name.
+/// `path` has the valid subcommands before the unknown `word`. The result is the text of the tip.
 fn meant_command(root: &Command, word: &str, path: &[&str]) -> Option<String> {
     let is_first = path.is_empty();
     let synonym = SYNONYMS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| (*command).to_owned());
+    // Under `topics`, the synonyms of these two subcommands are safe to suggest, because they stay within that noun.
     let is_about_records =
         |command: &str| path == ["topics"] && ["topics copy", "topics delete-records"].contains(&command);
     let paths: Vec<String> = match synonym {
@@ -100,10 +104,12 @@ fn meant_command(root: &Command, word: &str, path: &[&str]) -> Option<String> {
         Some(command) if is_first || ["produce", "consume"].contains(&&*command) || is_about_records(&command) => {
             vec![command]
         }
+        // A subcommand without its noun, such as `vltava describe`: suggest each noun that has it.
         _ if is_first => {
             let nouns = root.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
             nouns.map(|noun| format!("{} {word}", noun.get_name())).collect()
         }
+        // A top-level command after a noun, such as `vltava topics sql`.
         _ => root.find_subcommand(word).map(|command| command.get_name().to_owned()).into_iter().collect(),
     };
     let calls: Vec<String> = paths.iter().map(|path| format!("'vltava {path}'")).collect();

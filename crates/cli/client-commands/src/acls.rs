@@ -184,6 +184,7 @@ impl Acls {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Acls { mut connect, verb } = self;
+        // A destructive command prints which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Remove(_));
         connect.run(async |admin: Admin| match verb {
             Verb::List(verb) => verb.run(&admin).await,
@@ -196,20 +197,25 @@ impl Acls {
 
 impl List {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let about = self.resources.all();
-        let of = |part: Option<&(AclResourceType, &str)>| AclFilter {
-            kind: part.map(|(kind, _)| *kind),
-            name: part.map(|(_, name)| (*name).to_owned()),
-            pattern: if part.is_some() { PatternFilter::Match } else { PatternFilter::Any },
+        let resources = self.resources.all();
+        // `Match` also finds the wildcard and prefixed ACLs that apply to the resource. `None` selects all resources.
+        let filter_for = |resource: Option<&(AclResourceType, &str)>| AclFilter {
+            kind: resource.map(|(kind, _)| *kind),
+            name: resource.map(|(_, name)| (*name).to_owned()),
+            pattern: if resource.is_some() { PatternFilter::Match } else { PatternFilter::Any },
             principal: self.principal.clone(),
             ..AclFilter::default()
         };
-        let filters: Vec<AclFilter> =
-            if about.is_empty() { vec![of(None)] } else { about.iter().map(|resource| of(Some(resource))).collect() };
+        let filters: Vec<AclFilter> = if resources.is_empty() {
+            vec![filter_for(None)]
+        } else {
+            resources.iter().map(|resource| filter_for(Some(resource))).collect()
+        };
         let mut found = Vec::new();
         for filter in &filters {
             found.extend(admin.describe_acls(filter).await?);
         }
+        // One wildcard or prefixed ACL can match several filters.
         found.sort();
         found.dedup();
         let mut report = Report::new();
@@ -220,8 +226,11 @@ impl List {
 
 impl Add {
     /// The ACLs for any host.
+    /// `run` then copies each one for the hosts of `--host`. A role is a named set of ACLs for one job, such as
+    /// `producer`.
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         let Add { resources, entry } = self;
+        // clap then requires `--service`. Each service gets its own fixed ACLs, which no other flag may qualify.
         if entry.role.is_empty() && entry.operation.is_empty() {
             if !resources.all().is_empty() || !entry.principal.is_empty() || entry.deny || entry.prefixed {
                 return Err(Failure::usage("say what to allow with --role or --operation"));
@@ -238,6 +247,7 @@ impl Add {
         };
         let services = entry.service.iter().map(|service| service.principal());
         let principals: Vec<String> = entry.principal.iter().cloned().chain(services).collect();
+
         let mut acls = Vec::new();
         for principal in &principals {
             if !entry.role.is_empty() {
@@ -282,9 +292,11 @@ impl Add {
         warn_of_owners(admin, &added).await;
         add_to_report(&mut report, &added, "nothing was added");
 
+        // Warn of the added ACLs that will not apply as they appear to.
         let mut notes: Vec<String> = added.iter().filter_map(|acl| principal_warning(&acl.principal)).collect();
         notes.sort();
         notes.dedup();
+        // A denial for a `Group:` principal has no effect on a broker that reads no groups from OAuth tokens.
         if added.iter().any(|acl| acl.denied_group().is_some()) {
             notes.extend(explain::missing_claim_note(admin).await);
         }
@@ -299,6 +311,8 @@ impl Add {
 }
 
 /// Fits the ACLs of roles to those that their principals have already.
+/// It drops each new denial that would take away a permission that the principal has, and prints a warning for such a
+/// difference.
 pub(crate) async fn reconcile_roles(admin: &Admin, acls: &mut Vec<Acl>) -> Result<(), Failure> {
     let mut existing = Vec::new();
     for principal in BTreeSet::from_iter(acls.iter().map(|acl| acl.principal.to_string())) {
@@ -311,6 +325,7 @@ pub(crate) async fn reconcile_roles(admin: &Admin, acls: &mut Vec<Acl>) -> Resul
 }
 
 /// Creates no allow ACL unless all deny ACLs exist, because these may be what limits it.
+/// The ACLs that were therefore not attempted are missing from the result.
 pub(crate) async fn create_denials_first(admin: &Admin, acls: Vec<Acl>) -> BTreeMap<Acl, Result<(), AdminError>> {
     let (denials, allows): (Vec<Acl>, Vec<Acl>) =
         acls.into_iter().partition(|acl| acl.permission == AclPermission::Deny);
@@ -323,6 +338,7 @@ pub(crate) async fn create_denials_first(admin: &Admin, acls: Vec<Acl>) -> BTree
     outcomes
 }
 
+/// Warns if `vltava apply` or the operator manages one of these principals, because its next run undoes the change.
 async fn warn_of_owners(admin: &Admin, changed: &[Acl]) {
     let principals = changed.iter().map(|acl| acl.principal.to_string()).collect();
     crate::ownership::warn(admin, crate::ownership::USER, principals).await;
@@ -335,6 +351,7 @@ fn principal_warning(principal: &str) -> Option<String> {
     (known != kind).then(|| format!("{principal} does not match {known}:{name}, because the type is case-sensitive."))
 }
 
+/// Adds the ACLs as a table and as JSON. `empty` is printed instead of an empty table.
 fn add_to_report(report: &mut Report, acls: &[Acl], empty: &str) {
     let mut table = Table::new(&["PRINCIPAL", "HOST", "MAY", "OPERATION", "RESOURCE", "NAME"]);
     for acl in acls {
@@ -356,6 +373,7 @@ fn shown_name(acl: &Acl) -> String {
     if acl.pattern == PatternType::Prefixed { format!("{}…", acl.name) } else { acl.name.to_string() }
 }
 
+/// An ACL in one line, for messages.
 fn words(acl: &Acl) -> String {
     format!("{} {} {} {}", acl.principal, operation_name(acl.operation), acl.kind.name(), shown_name(acl))
 }

@@ -29,21 +29,21 @@ impl ApiVersions {
         connect.run(async |admin: Admin| {
             let mut report = Report::new();
             let mut nodes = Vec::new();
-            let spoken = admin.api_versions().await?;
-            let known: Vec<i32> = spoken.keys().copied().collect();
+            let versions_by_node = admin.api_versions().await?;
+            let known: Vec<i32> = versions_by_node.keys().copied().collect();
 
-            for (id, outcome) in spoken {
+            for (id, outcome) in versions_by_node {
                 if !wanted.is_empty() && !wanted.contains(&id) {
                     continue;
                 }
                 match outcome {
-                    Ok(spoken) => {
+                    Ok(supported) => {
                         if !nodes.is_empty() {
                             report.line("");
                         }
-                        report.line(format!("node {id} at {}", spoken.address));
-                        report.table(&table(&spoken), "nothing");
-                        nodes.push(document(id, &spoken));
+                        report.line(format!("node {id} at {}", supported.address));
+                        report.table(&table(&supported), "nothing");
+                        nodes.push(document(id, &supported));
                     }
                     Err(error) => report.fail("node", id, &error),
                 }
@@ -52,6 +52,7 @@ impl ApiVersions {
             for id in wanted.iter().filter(|id| !known.contains(id)) {
                 report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
             }
+            // The responses cover only running brokers, so add a note for each one that is down.
             if wanted.is_empty() {
                 activity::stopped::note(&admin, "its APIs are unknown").await;
             }
@@ -62,26 +63,27 @@ impl ApiVersions {
     }
 }
 
-fn table(spoken: &NodeApiVersions) -> Table {
+/// One node's APIs. "USED HERE" is the version that this client would send to it.
+fn table(supported: &NodeApiVersions) -> Table {
     let mut table = Table::new(&["KEY", "API", "LOWEST", "HIGHEST", "USED HERE"]);
-    for (api, versions) in &spoken.versions {
+    for (api, versions) in &supported.versions {
         table.row([
             api.to_string(),
             NodeApiVersions::api_name(*api).unwrap_or("(unknown)").to_owned(),
             versions.start().to_string(),
             versions.end().to_string(),
-            dash(spoken.usable(*api)),
+            dash(supported.usable(*api)),
         ]);
     }
     table
 }
 
-fn document(id: i32, spoken: &NodeApiVersions) -> Value {
-    let apis = spoken.versions.iter().map(|(api, versions)| {
+fn document(id: i32, supported: &NodeApiVersions) -> Value {
+    let apis = supported.versions.iter().map(|(api, versions)| {
         json!({
             "key": api, "name": NodeApiVersions::api_name(*api), "lowest": versions.start(), "highest": versions.end(),
-            "usable": spoken.usable(*api),
+            "usable": supported.usable(*api),
         })
     });
-    json!({ "id": id, "address": spoken.address, "apis": apis.collect::<Vec<_>>() })
+    json!({ "id": id, "address": supported.address, "apis": apis.collect::<Vec<_>>() })
 }

@@ -70,6 +70,7 @@ impl Certs {
 }
 
 impl Dev {
+    /// Creates a CA and the key stores that it signs, writes them, and reports the properties that use them.
     fn make(&self) -> Result<Report, Failure> {
         if let Some(name) = self.client.iter().find(|name| name.is_empty() || name.contains(['/', '\0'])) {
             return Err(Failure::usage(format!(
@@ -80,27 +81,30 @@ impl Dev {
         // The certificates are valid from yesterday, to allow for clock skew.
         let now = Clock::system().now_ms() / 1000;
         let validity = now - SECONDS_PER_DAY..now + i64::from(self.days) * SECONDS_PER_DAY;
-        let (authority, own) = Authority::generate("Vltava development authority", validity.clone())?;
+        let (authority, authority_files) = Authority::generate("Vltava development authority", validity.clone())?;
 
         // A key store in PEM has the private key and the chain in one file.
         let key_store = |common_name: &str, hosts: Vec<String>| -> Result<String, Failure> {
             let purpose = Purpose::ClientAndServer;
             let request = Request { common_name, organization: None, hosts, purpose, validity: validity.clone() };
             let issued = authority.issue(&request)?;
-            Ok(format!("{}{}{}", issued.key_pem, issued.certificate_pem, own.certificate_pem))
+            Ok(format!("{}{}{}", issued.key_pem, issued.certificate_pem, authority_files.certificate_pem))
         };
 
+        // The order of `files` is the CA, the server and then the clients. The report below relies on it.
         let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
         hosts.extend(self.host.iter().cloned());
-        let mut files = vec![("ca.pem".to_owned(), own.certificate_pem.clone())];
+        let mut files = vec![("ca.pem".to_owned(), authority_files.certificate_pem.clone())];
         files.push(("server.pem".to_owned(), key_store("localhost", hosts)?));
         for name in &self.client {
             let file = if name == "client" { DEFAULT_CLIENT_FILE.to_owned() } else { format!("client-{name}.pem") };
+            // A client's certificate names no hosts.
             files.push((file, key_store(name, Vec::new())?));
         }
 
         make_directory(&self.directory)?;
         let directory = std::path::absolute(&self.directory)?;
+        // Check all files before writing any, so that a directory never mixes the files of two CAs.
         if let Some((name, _)) = files.iter().find(|(name, _)| directory.join(name).exists()) {
             let path = directory.join(name);
             return Err(Failure::new(format!("{} already exists; choose another --directory", path.display())));
@@ -118,6 +122,7 @@ impl Dev {
             let _ = std::os::unix::fs::symlink(DEFAULT_CLIENT_FILE, directory.join("client-client.pem"));
         }
 
+        // `paths[0]` is the CA's certificate, `paths[1]` the server's key store, and `paths[2]` the first client's.
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
         report.lines("\nServer properties, for SSL or SASL_SSL listeners:");
         report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));

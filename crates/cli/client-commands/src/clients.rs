@@ -82,7 +82,9 @@ enum Order {
 }
 
 impl Order {
+    /// Orders the largest figures and the oldest versions first, and names alphabetically.
     fn compare(self, a: &Client, b: &Client) -> Ordering {
+        // A larger age means an older library. `rates[0]` are the produced and `rates[1]` the fetched bytes per second.
         let age = |client: &Client| oldest_versions(client).first().map(Version::age);
         match self {
             Order::Traffic => b.bytes_per_second().total_cmp(&a.bytes_per_second()),
@@ -119,6 +121,7 @@ impl Selection {
             add_version_lines(&mut report, client);
         }
         report.set("clients", all.iter().map(document).collect::<Vec<_>>());
+        // The notes say what could not be read, such as the clients of a broker that is down.
         print_unknown(&mut report, notes);
         Ok(report)
     }
@@ -135,6 +138,7 @@ impl Selection {
         }
     }
 
+    /// Whether a client passes all filters of the flags.
     fn matches(&self, client: &Client) -> bool {
         let has_text = |search: &String| {
             let texts = [&client.principal, &client.client_id, &client.host, &software(client)];
@@ -149,6 +153,7 @@ impl Selection {
 }
 
 /// These are too long for a cell, and must not be among the columns that a narrow terminal loses.
+/// The lines name the requests that a broker has rejected, and the API versions that Apache Kafka 4 has removed.
 fn add_version_lines(report: &mut Report, client: &Client) {
     for request in &client.rejected {
         report.line(format!("{}: {}", name(client), request.text()));
@@ -162,16 +167,19 @@ fn add_version_lines(report: &mut Report, client: &Client) {
 }
 
 /// The table with as many columns as fit into the width. Without a width, it has all.
+/// The columns in `needed` are never dropped.
 fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table {
     let mut shown: Vec<usize> = (0..COLUMNS.len()).collect();
     let mut expendable = EXPENDABLE.into_iter().filter(|column| !needed.contains(column));
-    let widths = COLUMNS.map(str::len);
-    let widest = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(widths[column], usize::max);
-    // A list of topics may be cut off.
-    let needs =
+    let header_widths = COLUMNS.map(str::len);
+    let widest =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(header_widths[column], usize::max);
+    // Each column takes two spaces as a separator. A list of topics may be cut off, so it claims at most 24 characters.
+    let column_width =
         |column: &usize| 2 + if COLUMNS[*column] == "TOPICS" { widest(*column).min(24) } else { widest(*column) };
 
-    while width.is_some_and(|width| shown.iter().map(needs).sum::<usize>() > width + 2) {
+    // The last column has no separator, hence the `+ 2`.
+    while width.is_some_and(|width| shown.iter().map(column_width).sum::<usize>() > width + 2) {
         let Some(dropped) = expendable.next() else { break };
         shown.retain(|column| COLUMNS[*column] != dropped);
     }
@@ -179,18 +187,19 @@ fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table
     let mut table = Table::new(&Vec::from_iter(shown.iter().map(|column| COLUMNS[*column])));
     // The table would cut its widest columns, so the topics are cut here to what the others leave.
     let last = COLUMNS.len() - 1;
-    let others: usize = shown.iter().filter(|column| **column != last).map(needs).sum();
-    let left = width.map_or(usize::MAX, |width| width.saturating_sub(others).max(1));
+    let others: usize = shown.iter().filter(|column| **column != last).map(column_width).sum();
+    let topics_width = width.map_or(usize::MAX, |width| width.saturating_sub(others).max(1));
     for row in rows {
         let mut row = row.clone();
-        if row[last].chars().count() > left {
-            row[last] = row[last].chars().take(left - 1).chain(['…']).collect();
+        if row[last].chars().count() > topics_width {
+            row[last] = row[last].chars().take(topics_width - 1).chain(['…']).collect();
         }
         table.row(shown.iter().map(|column| row[*column].as_str()));
     }
     table
 }
 
+/// The cells of a client, in the order of `COLUMNS`.
 fn row(client: &Client) -> [String; 10] {
     let versions = oldest_versions(client);
     let versions: Vec<String> = versions
@@ -236,14 +245,14 @@ pub(crate) fn document(client: &Client) -> Value {
     for oldest in oldest_versions(client) {
         versions.insert(oldest.api.to_owned(), oldest.version.into());
     }
-    let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let others = client.other_software.iter();
     let other_software: Vec<Value> =
         others.map(|(name, version)| json!({ "software": name, "software_version": version })).collect();
 
     json!({
         "user": client.principal, "client_id": client.client_id, "address": client.host,
-        "software": known(&client.software_name), "software_version": known(&client.software_version),
+        "software": non_empty(&client.software_name), "software_version": non_empty(&client.software_version),
         "other_software": other_software,
         "is_node": client.is_node, "connections": client.connections, "requests": client.requests,
         "oldest_versions": versions, "rejected": client.rejected,

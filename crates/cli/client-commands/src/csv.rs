@@ -36,6 +36,7 @@ impl<'a> Splitter<'a> {
             return Ok(Cell { text: if self.trims { field.trim() } else { field }.into(), is_quoted: false });
         };
         let mut text = Cow::Borrowed("");
+        // Inside quotes, two quotes stand for one, and a single quote ends the field.
         loop {
             let (part, after) = rest.split_once('"').ok_or(UNCLOSED_QUOTE)?;
             text += part;
@@ -54,6 +55,7 @@ impl<'a> Splitter<'a> {
             self.rest = rest;
             return Ok(true);
         }
+        // Otherwise the row must end here, with a line break or with the text.
         let next = self.rest.strip_prefix("\r\n").or_else(|| self.rest.strip_prefix(['\n', '\r']));
         self.rest = next.or(self.rest.is_empty().then_some("")).ok_or("there is text after a closing quote")?;
         Ok(false)
@@ -67,5 +69,6 @@ pub(crate) fn named_delimiter(line: &str) -> Option<char> {
 
 /// How often a line has this delimiter outside of quotes.
 pub(crate) fn count_delimiters(line: &str, delimiter: char) -> usize {
+    // Every second part between quotes is unquoted, starting with the first.
     line.split('"').step_by(2).flat_map(|unquoted| unquoted.matches(delimiter)).count()
 }

@@ -102,6 +102,7 @@ impl Features {
                 update(&admin, change.levels, downgrade(is_unsafe), change.validate_only).await
             }
             Verb::Disable(verb) => {
+                // Level 0 turns a feature off.
                 let off = verb.features.into_iter().map(|name| (name, 0)).collect();
                 update(&admin, off, downgrade(verb.is_unsafe), verb.validate_only).await
             }
@@ -166,24 +167,28 @@ impl Describe {
     }
 }
 
+/// Sets the features to these levels, and reports the outcome of each.
 async fn update(
     admin: &Admin,
     levels: Vec<(String, i16)>,
     upgrade_type: UpgradeType,
     validate_only: bool,
 ) -> Result<Report, Failure> {
+    // An unknown name gets only a warning, because the cluster may be newer than this program.
     let known: Vec<_> = FEATURES.iter().map(|feature| feature.name).chain([METADATA_VERSION]).collect();
     for (name, _) in levels.iter() {
         parse::warn_of_unknown("feature", &known, name);
     }
+
     let execution = if validate_only { Execution::ValidateOnly } else { Execution::Apply };
     let updates: BTreeMap<String, FeatureUpdate> =
         levels.into_iter().map(|(name, level)| (name, FeatureUpdate { level, upgrade_type })).collect();
     let mut report = Report::new();
     let mut rows = Vec::new();
+
     for (name, outcome) in admin.update_features(updates.clone(), execution).await {
         let level = updates.get(&name).map_or(0, |update| update.level);
-        let said = match (validate_only, level) {
+        let description = match (validate_only, level) {
             (true, 0) => "could be disabled".to_owned(),
             (true, level) => format!("could be set to {}", level_text(&name, level)),
             (false, 0) => "off".to_owned(),
@@ -191,7 +196,7 @@ async fn update(
         };
         match outcome {
             Ok(()) => {
-                report.line(format!("{name}: {said}"));
+                report.line(format!("{name}: {description}"));
                 rows.push(json!({ "name": name, "level": level, "updated": !validate_only }));
             }
             Err(error) => report.fail("feature", name, &error),

@@ -13,6 +13,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the note to standard error. `kind` is that of the listed resources.
 pub(crate) async fn note(admin: &Admin, kind: ResourceType) {
+    // The lookup is only for this note, so its failures are not recorded as missing parts of the report.
     if Box::pin(is_restricted(&admin.unrecorded().within(LOOKUP_TIMEOUT), kind)).await {
         let noun = match kind {
             ResourceType::Topic => "topics",
@@ -23,6 +24,7 @@ pub(crate) async fn note(admin: &Admin, kind: ResourceType) {
     }
 }
 
+/// True if ACLs may hide resources of this kind from the caller.
 async fn is_restricted(admin: &Admin, kind: ResourceType) -> bool {
     // A broker reports its fitness only to a caller that may describe the cluster. Unlike a denied request, this
     // leaves no entry in the audit log. Apache Kafka does not respond to it.
@@ -32,6 +34,8 @@ async fn is_restricted(admin: &Admin, kind: ResourceType) -> bool {
     let brokers: Vec<_> = admin.nodes().await.iter().flatten().take(1).map(|node| node.id).collect();
     let responses = admin.describe_activity(&brokers, &request).await;
     let response = responses.values().flatten().find(|response| response.principal().is_some());
+    // The broker has withheld its fitness report, so the caller lacks Describe on the
+    // cluster.
     if response.is_some_and(|response| response.fitness().is_err()) {
         return true;
     }
@@ -39,8 +43,9 @@ async fn is_restricted(admin: &Admin, kind: ResourceType) -> bool {
     let principal = response.and_then(|response| response.principal()).map(str::to_owned);
     let filter = AclFilter { principal, ..AclFilter::default() };
     match admin.describe_acls(&filter).await {
-        // Describe on the cluster lists all groups.
+        // Describe on the cluster lists all groups. Without a known principal, the ACLs are not the caller's own.
         Ok(acls) => kind != ResourceType::Group && filter.principal.is_some() && restrict(&acls, kind),
+        // Without an authorizer, nothing is hidden. After any other error, something may be.
         Err(error) => error.code() != Some(ErrorCode::SecurityDisabled),
     }
 }

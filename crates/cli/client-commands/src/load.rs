@@ -10,6 +10,8 @@ pub(crate) fn rate_cell(rate: f32) -> String {
     size::format(rate as u64)
 }
 
+/// In this file, `rates[0]` is the bytes per second that leaders have appended, and `rates[1]` those that consumers
+/// have fetched.
 pub(crate) fn broker_table(brokers: &[(NodeId, Load)]) -> Table {
     let mut table = Table::new(&["BROKER", "IN/S", "OUT/S", "LEADERS", "REPLICAS", "SIZE", "DISK USED"]);
     for (id, load) in brokers {
@@ -48,9 +50,9 @@ pub(crate) fn partition_table(partitions: &[Busy]) -> Table {
     table
 }
 
-pub(crate) fn partition_document(it: &Busy) -> Value {
+pub(crate) fn partition_document(load: &Busy) -> Value {
     json!({
-        "topic": it.topic, "partition": it.partition, "broker": it.broker, "bytes_in_per_sec": it.rates[0],
-        "bytes_out_per_sec": it.rates[1], "bytes": it.bytes,
+        "topic": load.topic, "partition": load.partition, "broker": load.broker, "bytes_in_per_sec": load.rates[0],
+        "bytes_out_per_sec": load.rates[1], "bytes": load.bytes,
     })
 }

@@ -58,6 +58,7 @@ pub(crate) async fn brokers(admin: &Admin, named: &[i32]) -> Result<Vec<i32>, Fa
 
 impl Describe {
     async fn run(mut self, admin: &Admin) -> Result<Report, Failure> {
+        // `shows` uses a binary search.
         self.topic.sort();
         let mut report = Report::new();
         let mut directories = Table::new(&["BROKER", "DIRECTORY", "REPLICAS", "BYTES", "FREE", "TOTAL"]);
@@ -92,6 +93,7 @@ impl Describe {
             }
         }
 
+        // The default list has only running brokers, so add a note for each one that is down.
         if self.broker.is_empty() {
             activity::stopped::note(admin, "its log directories are unknown").await;
         }
@@ -109,6 +111,7 @@ impl Describe {
         self.topic.is_empty() || self.topic.binary_search_by(|name| name.as_str().cmp(topic)).is_ok()
     }
 
+    /// A size with a unit on a terminal, and in bytes for a pipe or with `--bytes`.
     fn size(&self, bytes: u64) -> String {
         if self.bytes || !terminal::is_displayed() { bytes.to_string() } else { size::format(bytes) }
     }

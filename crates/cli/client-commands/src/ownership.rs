@@ -7,8 +7,10 @@ pub use activity::owners::{TOPIC, USER};
 use vltava_client::Admin;
 
 /// Warns of a change that the object's owner does not undo, so that its runs fail. `remedy` continues "until".
+/// An owner is the run of `vltava apply` or the operator that manages an object, and a claim is its record of that.
 pub async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, remedy: &str) {
     let owners = Owners::visible(&admin.unrecorded()).await;
+    // An orphaned claim has no document any more, so the owner's runs do not compare the object.
     let Some(claim) = owners.claim_on(kind, name).filter(|claim| !claim.is_orphaned()) else { return };
     let name = name.strip_prefix("User:").unwrap_or(name);
     let warning = format!("{kind} {name} belongs to the owner {}, whose runs can fail until {remedy}", claim.owner);

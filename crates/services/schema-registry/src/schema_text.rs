@@ -14,6 +14,7 @@ pub(crate) struct Split {
     pub(crate) position: usize,
 }
 
+/// `None` if the value has no such string, or if `unescape` cannot handle it.
 pub(crate) fn split(value: &[u8]) -> Option<Split> {
     const NAME: &[u8] = br#""schema":"#;
     let after_name = &value[value.windows(NAME.len()).position(|window| window == NAME)? + NAME.len()..];
@@ -25,6 +26,7 @@ pub(crate) fn split(value: &[u8]) -> Option<Split> {
 
 /// The contents of a JSON string, and the index of its closing quote. `None` if it is invalid or has a rare escape.
 fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
+    // The spare word at the end lets the loop always copy a whole word.
     let mut text = vec![0; escaped.len() + WORD];
     let mut read = 0;
     let mut written = 0;
@@ -38,6 +40,8 @@ fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
         if plain == WORD {
             continue;
         }
+        // The zeros that pad the last word count as control characters, so a string without its closing quote ends in
+        // `None`.
         text[written] = match escaped[read..] {
             [b'\\', literal @ (b'"' | b'\\'), ..] => literal,
             [b'\\', b'n', ..] => b'\n',
@@ -60,7 +64,10 @@ fn plain_bytes(word: [u8; WORD]) -> usize {
     let each = |byte: u8| u64::from_le_bytes([byte; WORD]);
     // A subtraction sets the top bit of the first byte that is below the limit. Its borrow affects only later bytes.
     let below = |word: u64, limit: u8| word.wrapping_sub(each(limit));
+    // XOR turns a matching byte into zero, which is below 1.
     let special = below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1) | below(word, b' ');
+    // `!word` leaves out the bytes from 0x80 on, which are plain parts of UTF-8. Without a special byte, the result is
+    // 8.
     (special & !word & each(0x80)).trailing_zeros() as usize / 8
 }
 

@@ -93,12 +93,16 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Some(value)
     }
 
+    /// Finds the position of a key. `order` compares a key of the map with that key. An empty map gives leaf 0, which
+    /// does not exist.
     fn search(&self, order: impl Fn(&K) -> Ordering) -> Position {
         let Some((_, later)) = self.leaves.split_first() else { return (0, Err(0)) };
+        // The number of later leaves that start at or before the key is the index of its leaf.
         let leaf = later.partition_point(|leaf| order(&leaf.start).is_le());
         (leaf, self.leaves[leaf].entries.binary_search_by(|(key, _)| order(key)))
     }
 
+    /// The entries of a leaf. The list of leaves and the leaf are copied first if a clone shares them.
     fn entries_mut(&mut self, leaf: usize) -> &mut Vec<(K, V)> {
         Arc::make_mut(&mut Arc::make_mut(&mut self.leaves)[leaf].entries)
     }
@@ -107,6 +111,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     fn insert_at(&mut self, leaf: usize, index: usize, entry: (K, V)) -> (usize, usize) {
         let leaves = Arc::make_mut(&mut self.leaves);
         let is_last = leaf + 1 == leaves.len();
+        // The leaf is missing only in an empty map.
         let Some(Leaf { entries, .. }) = leaves.get_mut(leaf) else {
             leaves.push(Leaf { start: entry.0.clone(), entries: Arc::new(vec![entry]) });
             return (0, 0);
@@ -116,7 +121,9 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             lower.insert(index, entry);
             return (leaf, index);
         }
-        // Ascending keys, such as ids, leave full leaves behind.
+
+        // Split the full leaf in half. An append to the last leaf starts a new one instead, so that ascending keys,
+        // such as ids, leave full leaves behind.
         let middle = if is_last && index == lower.len() { index } else { lower.len() / 2 };
         let mut upper = lower.split_off(middle);
         let position = if index < middle {

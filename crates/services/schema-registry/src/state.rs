@@ -92,6 +92,8 @@ pub(crate) struct State {
     modes: SortedMap<String, Mode>,
     /// Keys that are in the topic without a tombstone, and that a tombstone in today's spelling would miss. Also the
     /// keys of versions that CLEAR_SUBJECT made the registry forget.
+    /// A spelling is the exact bytes of a key. Registries encode the same key differently, and compaction compares
+    /// bytes.
     spellings: SortedMap<Key, Vec<Arc<[u8]>>>,
 }
 
@@ -100,6 +102,7 @@ impl State {
     pub(crate) fn load(&mut self, decoded: Decoded, timestamp_ms: i64) -> std::result::Result<(), String> {
         match decoded {
             Decoded::Valid(record) => self.apply(record, timestamp_ms),
+            // The key has a type that this registry does not use.
             Decoded::Foreign => {}
             Decoded::Invalid(error, id) => {
                 if let Some((context, id)) = id {
@@ -122,6 +125,7 @@ impl State {
         }
 
         self.track_spelling(&record);
+        // For a schema, a config or a mode, any other change than its own is a tombstone.
         match (record.key, record.change) {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
                 // The versions of an id share their definition.
@@ -138,6 +142,7 @@ impl State {
                 });
             }
             (Key::Schema(subject, number), _) => self.remove(subject, number),
+            // A soft delete of the subject, up to a version.
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
                 let live: Vec<Version> =
                     self.versions(&subject, false).filter(|version| version.number <= last).cloned().collect();
@@ -145,6 +150,8 @@ impl State {
                     self.insert(Version { is_deleted: true, ..version });
                 }
             }
+            // The soft-deleted versions of the scope are forgotten. Their records stay in the topic, so their keys are
+            // kept for `orphans`.
             (Key::ClearSubject(scope), Change::Clear) => {
                 let deleted: Vec<Version> =
                     self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
@@ -158,6 +165,7 @@ impl State {
             (Key::Mode(scope), Change::Mode(mode)) => drop(self.modes.insert(scope, mode)),
             (Key::Mode(scope), _) => drop(self.modes.remove(&scope)),
             (Key::Context(name), change) => {
+                // A tombstone takes the declaration back.
                 self.change_context(&name, |context| context.is_declared = change == Change::Context)
             }
             (Key::HighestId(name), Change::HighestId(id)) => {
@@ -183,6 +191,7 @@ impl State {
         other.filter(|version| version.definition.schema != definition.schema)
     }
 
+    /// Remembers an unusual spelling of the record's key, or forgets the spelling that a tombstone deletes.
     fn track_spelling(&mut self, record: &Record) {
         if record.change != Change::Tombstone {
             if let Some(spelling) = &record.spelling {
@@ -209,6 +218,7 @@ impl State {
         change(self.contexts.get_or_default(name));
     }
 
+    /// Adds or replaces a version, and updates the indexes.
     fn insert(&mut self, version: Version) {
         let key = (version.subject.clone(), version.number);
         let version = Arc::new(version);
@@ -220,6 +230,7 @@ impl State {
         }
         let context = self.contexts.get_or_default(context_of(&version.subject));
         context.highest_id = context.highest_id.max(version.id);
+        // The index of GUIDs is maintained only once a lookup has built it.
         if let Some(ids) = context.ids.get_mut() {
             ids.insert((version.guid(), version.id), ());
         }
@@ -240,6 +251,7 @@ impl State {
         }
         self.change_context(name, |context| drop(context.uses.remove(&(version.id, key))));
         let is_indexed = self.contexts.get(name).is_some_and(|context| context.ids.get().is_some());
+        // The pair of GUID and id stays while another version has it.
         if is_indexed && !self.uses(name, version.id).any(|other| other.guid() == version.guid()) {
             let pair = (version.guid(), version.id);
             self.change_context(name, |context| _ = context.ids.get_mut().map(|ids| ids.remove(&pair)));
@@ -254,6 +266,7 @@ impl State {
     /// The subjects that start with `prefix`, in order, including soft-deleted ones.
     pub(crate) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let names = self.versions_from(prefix, i32::MIN).map(|version| &*version.subject);
+        // The versions of a subject are adjacent, so comparing with the previous name removes duplicates.
         let mut previous = None;
         names.take_while(move |name| name.starts_with(prefix)).filter(move |name| previous.replace(*name) != Some(name))
     }
@@ -265,6 +278,7 @@ impl State {
         with_deleted: bool,
     ) -> impl Iterator<Item = &'a Version> + use<'a> {
         let mut from = self.versions_from(subject, i32::MIN).peekable();
+        // The iterator keeps the map's own copy of the name, because it must not borrow `subject`.
         let stored_name = from.peek().map(|first| &*first.subject).filter(|name| *name == subject);
         let all = from.take_while(move |version| Some(&*version.subject) == stored_name);
         all.filter(move |version| with_deleted || !version.is_deleted)
@@ -272,6 +286,7 @@ impl State {
 
     /// All versions in a scope, including soft-deleted ones.
     pub(crate) fn versions_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a Version> {
+        // The subjects of a scope start with its text, but so may others, which the filter removes.
         let prefix = if scope == GLOBAL { "" } else { scope };
         let candidates =
             self.versions_from(prefix, i32::MIN).take_while(move |version| version.subject.starts_with(prefix));
@@ -354,6 +369,7 @@ impl State {
     /// The id up to which a restore or a failover may have lost schemas. The limit leaves ids for new ones.
     pub(crate) fn id_floor(&self) -> i32 {
         let losses = self.contexts.iter().filter(|(name, _)| name.starts_with(LOSS_CONTEXT_PREFIX));
+        // The limit is half of the range of ids.
         losses.map(|(_, context)| context.recorded_id).max().unwrap_or(0).min(i32::MAX / 2)
     }
 
@@ -383,6 +399,7 @@ impl State {
     pub(crate) fn tombstones(&self, key: Key) -> Vec<Record> {
         let usual = key.encode();
         let others = self.spellings.get(&key).into_iter().flatten().filter(|spelling| ***spelling != *usual);
+        // `None` stands for the usual spelling.
         let spellings = others.cloned().map(Some).chain([None]);
         spellings.map(|spelling| Record { key: key.clone(), spelling, change: Change::Tombstone }).collect()
     }
@@ -400,6 +417,7 @@ impl State {
     /// The records that keep each context's highest id from being lost to compaction.
     pub(crate) fn highest_id_records(&self) -> impl Iterator<Item = Record> {
         let unrecorded = self.contexts.iter().filter(|(_, context)| context.recorded_id < context.highest_id);
+        // While a version has the highest id, its own record preserves it.
         let endangered = unrecorded.filter(|(name, context)| self.uses(name, context.highest_id).next().is_none());
         endangered
             .map(|(name, context)| Record::new(Key::HighestId(name.clone()), Change::HighestId(context.highest_id)))
@@ -408,5 +426,6 @@ impl State {
 
 /// The order that finds the lowest key whose first part is `wanted`.
 fn lowest<T: Ord>(first_part: &T, wanted: &T) -> Ordering {
+    // No key compares as equal, so the search ends just before all keys with this first part.
     first_part.cmp(wanted).then(Ordering::Greater)
 }

@@ -12,6 +12,7 @@ const MAX_SUBJECT_BYTES: usize = 1024;
 
 /// The context and the name within it.
 pub(crate) fn split(subject: &str) -> (&str, &str) {
+    // A context without its closing colon, such as `:.prod`, has an empty name.
     match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
         Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
         None => (DEFAULT_CONTEXT, subject),
@@ -56,6 +57,7 @@ pub(crate) fn validate_scope(scope: &str) -> Result<()> {
         "it contains a control character"
     } else if matches!(name, "__GLOBAL" | "__EMPTY") || name.starts_with(ALL_CONTEXTS) {
         "the name is reserved"
+    // A scope is in its stored form if joining its parts gives it back, and its name has no second context.
     } else if name.starts_with(":.") || join(context, name) != scope {
         "write a subject in a context as :.context:subject"
     } else {

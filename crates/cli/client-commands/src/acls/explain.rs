@@ -16,6 +16,7 @@ use wire::DescribeActivityRequest;
 
 use super::{Resources, document, operation, principal, words};
 
+/// The broker config that names the OAuth claim with a principal's groups. Without it, `Group:` ACLs match no one.
 const GROUPS_CLAIM: &str = "vltava.acl.groups.claim";
 
 /// Explain why a principal is allowed or denied an operation.
@@ -44,6 +45,7 @@ pub(super) struct Explain {
 impl Explain {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let resources = self.resources.some()?;
+        // The settings of the first node stand for those of the cluster.
         let node =
             admin.nodes().await?.first().map(|node| node.id).ok_or_else(|| Failure::new("no node is available"))?;
 
@@ -54,6 +56,7 @@ impl Explain {
             None => own_principal(admin, node).await?,
         };
         let authorizer = self.authorizer(admin, &settings, &mut notes).await?;
+        // Without `--host`, the address 0.0.0.0 stands for a client that no host-specific ACL names.
         let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
 
         let mut table = Table::new(&["OPERATION", "RESOURCE", "NAME", "MAY", "REASON"]);
@@ -92,6 +95,8 @@ impl Explain {
         Ok(report)
     }
 
+    /// The principal of `--principal` with the groups of `--member-of`. If the broker ignores groups, it has none, and
+    /// a note says so.
     fn named_principal(&self, name: &str, settings: &Settings, notes: &mut Vec<String>) -> Result<Principal, Failure> {
         let principal = Principal::parse(name).map_err(|error| Failure::usage(error.to_string()))?;
         if !self.member_of.is_empty()
@@ -109,6 +114,8 @@ impl Explain {
         Ok(principal.with_groups(&groups))
     }
 
+    /// Builds an authorizer from the cluster's ACLs and settings. `notes` gets the reasons why it may decide
+    /// differently from the brokers.
     async fn authorizer(
         &self,
         admin: &Admin,
@@ -116,9 +123,11 @@ impl Explain {
         notes: &mut Vec<String>,
     ) -> Result<Authorizer, Failure> {
         let acls = match admin.describe_acls(&AclFilter::default()).await {
+            // SECURITY_DISABLED means that the cluster has no authorizer.
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(Authorizer::AllowEveryone),
             acls => acls.map_err(missing_permission)?,
         };
+
         let resources = self.resources.all();
         let mut relevant =
             acls.iter().filter(|acl| resources.iter().any(|(kind, name)| acl.kind == *kind && acl.is_about(name)));
@@ -130,7 +139,9 @@ impl Explain {
                 "The broker hides super.users and allow.everyone.if.no.acl.found; they count as unset.".to_owned(),
             );
         }
+
         let super_users = settings.get("super.users").into_iter().flat_map(|text| text.split(';'));
+        // The epoch only invalidates cached decisions after a change, and this copy never changes.
         Ok(Authorizer::Standard(StandardAuthorizer {
             super_users: Arc::new(super_users.filter_map(|user| Principal::parse(user.trim()).ok()).collect()),
             allow_without_acl: settings
@@ -167,6 +178,7 @@ fn missing_permission(error: AdminError) -> Failure {
     )
 }
 
+/// A note if the broker ignores groups.
 fn claim_note(settings: &Settings) -> Option<String> {
     let is_unset = settings.get(GROUPS_CLAIM).is_none_or(String::is_empty);
     is_unset.then(|| format!("Groups do not apply, because the broker does not have {GROUPS_CLAIM}."))
@@ -178,11 +190,14 @@ pub(super) async fn missing_claim_note(admin: &Admin) -> Option<String> {
     claim_note(&settings(admin, node).await.ok()?)
 }
 
+/// The principal and the groups that the node has authenticated this client as.
 async fn own_principal(admin: &Admin, node: types::NodeId) -> Result<Principal, Failure> {
+    // DescribeActivity is Vltava's own API, so Apache Kafka does not report this.
     let mut request = DescribeActivityRequest::default();
     request.set_wants_principal(true);
     let response = admin.describe_activity(&[node], &request).await.into_values().find_map(Result::ok);
     let principal = response.and_then(|response| {
+        // The groups are encoded as a JSON array.
         let groups = response.principal_groups().unwrap_or("[]");
         let name = response.principal()?;
         Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
@@ -198,13 +213,13 @@ fn decide<'a>(
     operation: Operation,
     resource: Resource<'_>,
 ) -> (Decision<'a>, String) {
-    let own = authorizer.decide(principal, host, operation, resource);
+    let of_resource = authorizer.decide(principal, host, operation, resource);
     let of_cluster = authorizer.decide(principal, host, operation, Resource::CLUSTER);
     let is_covered = resource.kind == ResourceType::Topic && matches!(operation, Operation::Create | Operation::Delete);
-    if is_covered && !own.allowed && of_cluster.allowed {
+    if is_covered && !of_resource.allowed && of_cluster.allowed {
         return (of_cluster, format!("{} on the cluster covers all topics: {}", operation.name(), reason(of_cluster)));
     }
-    (own, reason(own))
+    (of_resource, reason(of_resource))
 }
 
 fn reason(decision: Decision<'_>) -> String {

@@ -50,6 +50,7 @@ impl Remove {
             return Err(Failure::usage("nothing was selected; use --principal, or a resource flag such as --topic"));
         }
         let filters = self.filters();
+        // Without a resource, the filters match all ACLs of the principals, so the removal needs `--execute`.
         if !has_resources && !self.execute {
             return preview(admin, &filters).await;
         }
@@ -66,9 +67,11 @@ impl Remove {
         }
         removed.sort();
         removed.dedup();
+        // If `vltava apply` or the operator manages one of the principals, its next run undoes the removal.
         super::warn_of_owners(admin, &removed).await;
         add_to_report(&mut report, &removed, "no matching ACLs");
 
+        // Only this form of the command has a preview, from which a script must tell the removal.
         if !has_resources {
             report.set("executed", true);
         }
@@ -81,6 +84,7 @@ impl Remove {
 
     /// One for each combination of resource, principal and operation.
     fn filters(&self) -> Vec<AclFilter> {
+        // In a filter, `None` matches any value, so a flag that was not given restricts nothing.
         fn each<T: Clone>(values: &[T]) -> Vec<Option<T>> {
             if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
         }
@@ -88,6 +92,8 @@ impl Remove {
 
         let mut filters = Vec::new();
         for resource in each(&self.resources.all()) {
+            // `Match` is never used here, because it would also remove the wildcard and prefixed ACLs that cover other
+            // resources.
             let pattern = match (self.prefixed, resource) {
                 (true, _) => PatternFilter::Exactly(PatternType::Prefixed),
                 (false, Some(_)) => PatternFilter::Exactly(PatternType::Literal),
@@ -135,6 +141,7 @@ async fn preview(admin: &Admin, filters: &[AclFilter]) -> Result<Report, Failure
 }
 
 /// A warning about the prefixed ACLs that apply to the named resources, which filters for literal ones do not remove.
+/// `None` if there are none, or if they cannot be read.
 async fn missed_prefixes(admin: &Admin, filters: &[AclFilter]) -> Option<String> {
     let widen = |filter: &AclFilter| AclFilter { pattern: PatternFilter::Match, ..filter.clone() };
     let mut missed = find(admin, &Vec::from_iter(filters.iter().map(widen))).await.ok()?;

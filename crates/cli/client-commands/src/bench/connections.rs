@@ -39,18 +39,19 @@ impl Connections {
     }
 }
 
+/// Sends one request from every client at the same time, and returns the response times.
 async fn query_each(clients: &[Admin]) -> Result<Times, Failure> {
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for client in clients {
         let client = client.clone();
-        asking.spawn(async move {
+        requests.spawn(async move {
             let began = Instant::now();
             client.nodes().await.map(|_| began.elapsed())
         });
     }
     let mut times = Times::new()?;
-    while let Some(answered) = asking.join_next().await {
-        times.add(answered??);
+    while let Some(joined) = requests.join_next().await {
+        times.add(joined??);
     }
     Ok(times)
 }

@@ -46,6 +46,7 @@ impl Consume {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         self.subject
             .with_topic(connect, async |topic| {
+                // A temporary topic is empty, so one producer fills it first, without a rate limit.
                 if self.subject.topic.is_none() {
                     write(&self.subject, connect, topic, self.load, 1, None).await?;
                     terminal::progress("reading");
@@ -99,11 +100,13 @@ pub(super) async fn all_partitions(connect: &Connect, topic: &str) -> Result<Vec
     Ok(partitions)
 }
 
+/// Reads at least `wanted` records, or up to the end of the topic if it has fewer.
 async fn read(mut consumer: Consumer, wanted: u64) -> Result<Read, Failure> {
     let mut read = Read::default();
     let mut last_read = Instant::now();
     while read.records < wanted {
         let records = consumer.poll(SILENCE).await?;
+        // An empty poll means the end of the topic only if every partition's lag is known to be 0.
         if records.is_empty() {
             let unfinished =
                 consumer.assignment().into_iter().find(|partition| consumer.current_lag(partition) != Some(0));

@@ -34,7 +34,7 @@ pub(crate) struct Groups {
     members: u64,
 }
 
-/// How many partitions each member has.
+/// How many partitions each member has, by the member's number. This has nothing to do with share groups.
 type Shares = Arc<watch::Sender<BTreeMap<u64, usize>>>;
 
 struct Member {
@@ -46,6 +46,7 @@ impl Groups {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let mut subject = self.subject.clone();
         // Every member must get at least one partition.
+        // The group grows to `members + 1` when the further member joins.
         subject.partitions = subject.partitions.max(i32::try_from(self.members + 1).unwrap_or(i32::MAX));
         subject
             .with_topic(connect, async |topic| {
@@ -58,6 +59,8 @@ impl Groups {
                     members.push(self.join(connect, topic, number, &shares)?);
                 }
 
+                // Waits until the group is stable, and reports the time since `began` as a line and under the JSON
+                // field `key`.
                 let mut settled = async |began: Instant, what: &str, key: &str| -> Result<(), Failure> {
                     terminal::progress(&format!("{what} …"));
                     settle(&shares, partitions).await?;
@@ -86,29 +89,35 @@ impl Groups {
             .await
     }
 
+    /// Starts a member, which polls until it is told to leave and keeps its entry in `shares` up to date.
     fn join(&self, connect: &Connect, topic: &str, number: u64, shares: &Shares) -> Result<Member, Failure> {
         let mut pairs = self.subject.pairs(connect)?;
         set(&mut pairs, "group.id", &format!("{topic}-group"));
         set(&mut pairs, "enable.auto.commit", "false");
         let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
+        // All members have the same settings, so only the first prints the warnings.
         if number == 0 {
             for warning in warnings.iter() {
                 terminal::warn(&warning.to_string());
             }
         }
+
         let mut consumer = Consumer::new(config)?;
+        // An entry of 0 keeps `settle` waiting until this member has an assignment.
         shares.send_modify(|shares| {
             shares.insert(number, 0);
         });
         consumer.on_rebalance(Watched { number, shares: shares.clone() });
         consumer.subscribe([topic])?;
-        let (leave, mut told) = oneshot::channel();
+
+        let (leave, mut leave_requested) = oneshot::channel();
         let shares = shares.clone();
         let running = tokio::spawn(async move {
+            // Polling drives the rebalances. The records are of no interest.
             loop {
                 tokio::select! {
                     polled = consumer.poll(POLL) => drop(polled?),
-                    _ = &mut told => break,
+                    _ = &mut leave_requested => break,
                 }
             }
             consumer.close().await?;
@@ -170,6 +179,7 @@ impl RebalanceListener for Watched {
         _: &BTreeMap<TopicPartition, i64>,
     ) -> BTreeMap<TopicPartition, CommittedOffset> {
         self.change(|share| share.saturating_sub(partitions.len()));
+        // There are no offsets to commit.
         BTreeMap::new()
     }
 

@@ -40,7 +40,9 @@ pub(crate) struct Latency {
     size: usize,
 }
 
+/// Parses a duration with a unit, such as `2m`, or a plain number of seconds.
 fn seconds(text: &str) -> Result<f64, String> {
+    // The unit of the result is 1 ms.
     let with_unit = config::units::in_units(text, 1).filter(|ms| *ms > 0);
     with_unit.map_or_else(|| positive(text), |ms| Ok(ms as f64 / 1000.0))
 }
@@ -54,6 +56,7 @@ impl Latency {
                 for partition in consumer.assignment() {
                     consumer.position(&partition).await?;
                 }
+
                 let began = Instant::now();
                 let warm_up = (WARM_UP.as_secs_f64() * self.rate).ceil() as u64;
                 let total = warm_up + (self.seconds * self.rate).ceil() as u64;
@@ -65,10 +68,13 @@ impl Latency {
                     total,
                     began,
                 ));
+
+                // An error of the sender is returned first, because it explains why records did not arrive.
                 let times = receive(&mut consumer, warm_up, total, began).await;
                 sending.await??;
                 consumer.close().await?;
                 let times = times?;
+
                 let mut report = Report::new();
                 report.line(format!("{} records, {} per second: {}", total - warm_up, self.rate, times.text()));
                 report.set("records", total - warm_up);
@@ -80,6 +86,7 @@ impl Latency {
 
     fn producer(&self, connect: &Connect) -> Result<Producer, Failure> {
         let mut pairs = self.subject.pairs(connect)?;
+        // `default` sets a key only if the user has not.
         default(&mut pairs, "linger.ms", "0");
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
         for warning in warnings.iter() {
@@ -91,6 +98,7 @@ impl Latency {
     async fn consumer(&self, connect: &Connect, topic: &str) -> Result<Consumer, Failure> {
         let mut pairs = self.subject.pairs(connect)?;
         set(&mut pairs, "auto.offset.reset", "latest");
+        // The warnings are not printed here, because `producer` prints those for the same properties.
         let (config, _) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
         let mut consumer = Consumer::new(config)?;
         consumer.assign(all_partitions(connect, topic).await?)?;
@@ -98,6 +106,8 @@ impl Latency {
     }
 }
 
+/// Sends `total` records, one every `pace`. Each value starts with its scheduled time in nanoseconds since `began`, so
+/// a sender that falls behind adds to the latency.
 async fn send(
     producer: Producer,
     topic: String,
@@ -110,16 +120,18 @@ async fn send(
         let moment = Duration::from_secs_f64(pace.as_secs_f64() * number as f64);
         tokio::time::sleep_until(began + moment).await;
         value[..MOMENT_BYTES].copy_from_slice(&(moment.as_nanos() as u64).to_be_bytes());
+        // The acknowledgement is not awaited, because that would delay the next record.
         drop(producer.send(ProducerRecord::to(&topic).value(&value)).await?);
     }
     producer.close().await;
     Ok(())
 }
 
+/// Receives `total` records, and returns the latencies of all but the first `warm_up`.
 async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Instant) -> Result<Times, Failure> {
     let mut times = Times::new()?;
     let mut received = 0;
-    let mut told = Duration::ZERO;
+    let mut last_progress = Duration::ZERO;
 
     while received < total {
         let records = consumer.poll(ARRIVAL_TIMEOUT).await?;
@@ -131,8 +143,8 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
             )));
         }
 
-        if now >= told + EVERY {
-            told = now;
+        if now >= last_progress + EVERY {
+            last_progress = now;
             terminal::progress(&format!("{received} of {total} records received"));
         }
 

@@ -58,6 +58,7 @@ impl Bench {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Bench { connect, verb } = self;
+        // In a build that is only partly optimized, this says that the client may limit the results.
         terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
         let report = block_on_workers(async {
             match verb {
@@ -107,6 +108,7 @@ impl Subject {
     }
 }
 
+/// Creates a temporary topic, runs the work on it and deletes the topic, also after a failure or a stop signal.
 async fn with_own_topic<T>(
     connect: &Connect,
     partitions: i32,
@@ -139,6 +141,7 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<(), Failure> {
 
 /// Adds the rates per second to the text and to the JSON document.
 fn rates(report: &mut Report, count: u64, bytes: u64, seconds: f64) {
+    // Avoid a division by zero.
     let seconds = seconds.max(f64::MIN_POSITIVE);
     let records = count as f64 / seconds;
     let megabytes = bytes as f64 / seconds / 1e6;

@@ -31,11 +31,12 @@ impl Partitions {
         with_own_topic(connect, self.count, async |topic| {
             let created = began.elapsed().as_secs_f64();
             let admin = connect.admin()?;
+            // A partition is usable once its leader responds to ListOffsets.
             loop {
                 // A broker whose metadata lags does not know the topic yet.
                 if let Ok(partitions) = all_partitions(connect, topic).await {
-                    let asked = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest));
-                    let offsets = admin.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
+                    let specs = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest));
+                    let offsets = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
                     if offsets.len() == self.count as usize && offsets.values().all(Result::is_ok) {
                         break;
                     }

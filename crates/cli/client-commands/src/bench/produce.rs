@@ -73,6 +73,8 @@ impl Produce {
 }
 
 /// Writes all records and waits for the last acknowledgement.
+/// `rate` limits the records per second of all producers together. The result has each record's time until its
+/// acknowledgement.
 pub(super) async fn write(
     subject: &Subject,
     connect: &Connect,
@@ -86,39 +88,46 @@ pub(super) async fn write(
     for number in 0..producers {
         let (config, warnings) =
             ProducerConfig::from_properties(subject.pairs(connect)?).map_err(|error| connect.explain(&error))?;
+        // All producers have the same settings, so only the first prints the warnings.
         if number == 0 {
             for warning in warnings.iter() {
                 terminal::warn(&warning.to_string());
             }
         }
-        let share = load.records / producers + u64::from(number < load.records % producers);
+        // The first producers take one record each of the remainder.
+        let record_count = load.records / producers + u64::from(number < load.records % producers);
         let pace = rate.map(|rate| Duration::from_secs_f64(producers as f64 / rate));
-        let one = One { producer: Producer::new(config)?, topic: topic.to_owned(), size: load.size, pace };
-        running.spawn(one.write(share, sent.clone()));
+        let writer = One { producer: Producer::new(config)?, topic: topic.to_owned(), size: load.size, pace };
+        running.spawn(writer.write(record_count, sent.clone()));
     }
+
     let mut times = Times::new()?;
-    let mut look = tokio::time::interval(EVERY);
+    let mut progress_timer = tokio::time::interval(EVERY);
     loop {
         tokio::select! {
             done = running.join_next() => match done {
                 Some(done) => times.merge(&done??)?,
                 None => return Ok(times),
             },
-            _ = look.tick() => {
+            _ = progress_timer.tick() => {
                 terminal::progress(&format!("{} of {} records sent", sent.load(Ordering::Relaxed), load.records));
             }
         }
     }
 }
 
+/// One of the concurrent producers.
 struct One {
     producer: Producer,
     topic: String,
     size: usize,
+    /// The interval between two of its records, or `None` for no limit.
     pace: Option<Duration>,
 }
 
 impl One {
+    /// Sends this number of records, while a second task awaits their acknowledgements. `sent` counts for the progress
+    /// line.
     async fn write(self, records: u64, sent: Arc<AtomicU64>) -> Result<Times, Failure> {
         let (ahead, acknowledged) = mpsc::channel(AHEAD);
         let times = tokio::spawn(take_acknowledgements(acknowledged));
@@ -141,12 +150,14 @@ impl One {
                 break;
             }
         }
+        // Closing the channel lets the second task end after the last acknowledgement.
         drop(ahead);
         self.producer.flush().await;
         times.await?
     }
 }
 
+/// Awaits the deliveries in order, and records the time from each one's send time. It stops at the first failure.
 async fn take_acknowledgements(mut deliveries: mpsc::Receiver<(Instant, Delivery)>) -> Result<Times, Failure> {
     let mut times = Times::new()?;
     while let Some((moment, delivery)) = deliveries.recv().await {

@@ -8,6 +8,7 @@ use terminal::exit::Failure;
 
 /// Longer durations are recorded as this value.
 const LONGEST_US: u64 = 3_600_000_000;
+/// The reported quantiles, with their names.
 const PARTS: [(&str, f64); 4] = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p99.9", 0.999)];
 
 /// Many durations in little memory, exact to a thousandth.
@@ -16,6 +17,7 @@ pub(super) struct Times(Histogram<u64>);
 
 impl Times {
     pub(super) fn new() -> Result<Times, Failure> {
+        // The values are microseconds, with three significant digits.
         Ok(Times(Histogram::new_with_bounds(1, LONGEST_US, 3)?))
     }
 
@@ -40,6 +42,7 @@ impl Times {
         document
     }
 
+    /// The duration at this quantile, in milliseconds.
     fn ms(&self, part: f64) -> f64 {
         self.0.value_at_quantile(part) as f64 / 1_000.0
     }

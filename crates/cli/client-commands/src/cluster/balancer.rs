@@ -25,7 +25,11 @@ pub(super) struct Balancer {}
 impl Balancer {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         require_brokers(admin)?;
+        // The balancer is the part of Vltava that moves replicas by itself, and drains (empties) the brokers that it is
+        // told to.
         let Some(status) = balancer::status(admin).await? else {
+            // `unknowns` has the reads that have failed in this command. The empty list means that none of them is
+            // reported elsewhere.
             let mut causes = admin.unknowns().sentences(&[], explain);
             if causes.is_empty() {
                 causes.push("that needs this version of Vltava, and Describe on the cluster".to_owned());
@@ -40,12 +44,14 @@ impl Balancer {
                 .line(format!("to turn it on: vltava configs alter --broker-defaults --set {}=true", balancer::ENABLE));
         }
         print_drains(&mut report, &status);
+        // Each wait is a reason why the balancer does not move something yet.
         for wait in status.waits.iter() {
             report.line(format!("  {}", balancer::describe_wait(wait)));
         }
 
         let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
         super::print_load(&mut report, admin, &brokers).await;
+        // This adds a note for each broker that is down.
         activity::stopped::note(admin, "its load is unknown").await;
         print_figures(&mut report, &status);
         print_moves(&mut report, &status);
@@ -59,6 +65,7 @@ impl Balancer {
 }
 
 fn print_drains(report: &mut Report, status: &Status) {
+    // The list of brokers to drain has no effect while the balancer is off.
     let lines = match status.is_enabled {
         true => vec![("draining", status.being_drained()), ("drained, and kept empty", status.drained())],
         false => vec![("it would then drain", status.draining.clone())],
@@ -68,6 +75,7 @@ fn print_drains(report: &mut Report, status: &Status) {
     }
 }
 
+/// Adds the figures of each broker on which the balancer bases its decisions.
 fn print_figures(report: &mut Report, status: &Status) {
     let percent = |value: Option<u64>| dash(value.map(|value| format!("{value}%")));
     let mut table = Table::new(&["BROKER", "REPLICAS", "PREFERRED LEADERS", "TRAFFIC/S", "OF MEAN", "ALL DISKS USED"]);
@@ -89,6 +97,7 @@ fn print_figures(report: &mut Report, status: &Status) {
     report.set("figures", json!(status.figures));
 }
 
+/// Adds the moves in progress, between brokers and between log directories, and the number of queued ones.
 fn print_moves(report: &mut Report, status: &Status) {
     let time_left = |ms: Option<u64>| dash(ms.map(|ms| format_duration(i64::try_from(ms).unwrap_or(i64::MAX))));
     let mut table =
@@ -139,6 +148,7 @@ pub(super) async fn drain(admin: &Admin, ids: &[NodeId]) -> Result<(), Failure> 
         progress::show(done as u64, total as u64, &format!("{} left", counted(total - done, "partition")));
     };
     let warn = |text: &str| Screen.warn(text);
+    // False means that the balancer was turned off or the drain was cancelled before the brokers were empty.
     let is_empty = balancer::drain(admin, ids, &show, &warn).await?;
     if is_empty { Ok(()) } else { Err(Failure::new(balancer::DRAIN_ENDED)) }
 }

@@ -50,9 +50,12 @@ impl Conditions {
             terminal::parse::warn_of_unknown("condition", &known, name);
         }
 
+        // A condition is a problem that a node or a service raises. Its subject is what it is about, and an unset field
+        // matches all.
         let filter = Subject { topic, group, mirror, connector, ..Subject::default() };
         let (mut listing, failures) = health::conditions::read_all(admin, &filter).await?;
         listing.conditions.retain(|condition| name.as_ref().is_none_or(|name| *name == condition.name));
+        // `unlisted` has, for each name, the number of conditions that the brokers did not list.
         listing.unlisted.retain(|unlisted| name.as_ref().is_none_or(|name| *name == unlisted.name));
 
         let mut report = Report::new();
@@ -76,6 +79,7 @@ impl Conditions {
         }
 
         activity::stopped::note(admin, "its conditions are unknown; run `vltava cluster health`").await;
+        // Only an unfiltered list could be mistaken for a check of the whole cluster.
         if name.is_none() && filter == Subject::default() {
             terminal::note(SEE_HEALTH);
         }

@@ -43,6 +43,8 @@ pub(super) struct Drain {
 }
 
 impl Drain {
+    /// Checks the drain, moves the replicas, removes the nodes from the voters, and reports the steps that are left to
+    /// the operator.
     pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcome, Failure> {
         self.ids.sort_unstable();
         self.ids.dedup();
@@ -50,16 +52,20 @@ impl Drain {
 
         let mut snapshot = moving::read(admin).await?;
         let leaves_quorum = !self.keep_voter && !self.flags.cancel;
+        // This waits for a majority without the first node. `check_voters` then checks each removal.
         let voters =
             if leaves_quorum { await_majority(admin, ids[0]).await? } else { Voters::read(admin, STYLE).await? };
         snapshot.voters = Some(voters.clone());
         let removed_voters: Vec<NodeId> =
             ids.iter().copied().filter(|id| leaves_quorum && voters.contains(*id)).collect();
 
+        // A finding is a problem with its cause and remedy. Any finding that is an error rejects the run before it
+        // changes something.
         let mut run = Run::new(&self.flags, Goal::Drain(ids), &snapshot)?;
         // The balancer's list may have a mistyped id, which a cancellation must be able to remove.
         let must_exist = ids.iter().filter(|id| !(self.flags.cancel && snapshot.draining.contains(id)));
         run.findings.extend(must_exist.filter_map(|id| unknown_node(&snapshot, &voters, *id)));
+        // Partitions that ACLs hide from the caller may have replicas on these nodes, so a drain needs to see all.
         if !self.flags.cancel {
             run.findings.extend(snapshot.incompleteness(Severity::Error));
         }
@@ -68,6 +74,8 @@ impl Drain {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
 
+        // The balancer is the part of Vltava that moves replicas by itself. `draining` lists the brokers that it
+        // empties and keeps empty.
         let balancer = reassignment::balancer::status_for_drain(admin).await?;
         let has_balancer = balancer.is_working();
         let status = self.move_replicas(admin, &mut run, &snapshot, &balancer).await?;
@@ -83,6 +91,7 @@ impl Drain {
             report.line(format!("broker {id} is no longer drained"));
         }
 
+        // Only a drain that is done, or that a dry run has found possible, has next steps.
         let proceeds = matches!(status, Status::Done | Status::Planned) && !self.flags.cancel;
         let mut all_steps = Vec::new();
         for &id in ids.iter().filter(|_| proceeds) {
@@ -115,32 +124,38 @@ impl Drain {
         snapshot: &Snapshot,
         balancer: &reassignment::balancer::Status,
     ) -> Result<Status, Failure> {
-        let listed: Vec<NodeId> = self.ids.iter().copied().filter(|id| balancer.draining.contains(id)).collect();
+        let already_draining: Vec<NodeId> =
+            self.ids.iter().copied().filter(|id| balancer.draining.contains(id)).collect();
         if self.flags.cancel {
             // Also while the balancer is off: it would continue the drain when it is turned on.
-            if !listed.is_empty() && !self.flags.dry_run && !has_error(&run.findings) {
-                reassignment::balancer::set_draining(admin, &listed, false).await?;
+            if !already_draining.is_empty() && !self.flags.dry_run && !has_error(&run.findings) {
+                // `false` takes these brokers off the balancer's list.
+                reassignment::balancer::set_draining(admin, &already_draining, false).await?;
             }
             return run.execute(admin).await;
         }
+
         if !balancer.is_working() {
             return run.execute(admin).await;
         }
-        if !listed.is_empty() && self.flags.needs_own_run() {
+        // `needs_own_run` is true with `--throttle`, `--exclude` or `--ignore-racks`.
+        if !already_draining.is_empty() && self.flags.needs_own_run() {
             return Err(Failure::usage(format!(
                 "the balancer drains {} already, and would ignore --throttle, --exclude and --ignore-racks; \
                  omit them, or first end that drain with --cancel",
-                named("broker", &listed)
+                named("broker", &already_draining)
             )));
         }
 
         // The balancer drains only brokers. Without a registration, nothing would take the id out of its list again.
+        // `Unlisted` means that partitions name the broker, but the cluster has no registration for it.
         let is_registered =
             |id: &NodeId| snapshot.brokers.get(id).is_some_and(|broker| broker.liveness != Liveness::Unlisted);
         let registered: Vec<NodeId> = self.ids.iter().copied().filter(is_registered).collect();
         if registered == self.ids && !self.flags.needs_own_run() {
             return run.delegate(admin).await;
         }
+        // The command moves the replicas itself, and afterwards puts the registered brokers on the balancer's list.
         let status = run.execute(admin).await?;
         if status != Status::Done || registered.is_empty() {
             return Ok(status);
@@ -149,12 +164,14 @@ impl Drain {
         run.hand_over(admin, &registered).await
     }
 
+    /// What the operator must still do to remove a drained node, in order.
     fn next_steps(&self, id: NodeId, snapshot: &Snapshot, voters: &Voters, has_balancer: bool) -> Vec<String> {
         let liveness = snapshot.brokers.get(&id).map(|broker| &broker.liveness);
         let stop = match liveness {
             _ if voters.contains(id) && self.keep_voter => {
                 "restart it with process.roles=controller and without broker listeners, because it is still a voter"
             }
+            // A working balancer keeps a drained broker empty, so there is no hurry then.
             Some(Liveness::Alive) if !has_balancer => "stop it soon, because new partitions are still placed on it",
             _ => "stop it, and make sure that it does not start again",
         };
@@ -179,6 +196,7 @@ async fn check_voters(
     if removed.is_empty() {
         return Ok(Vec::new());
     }
+    // The voters can be changed only from `kraft.version` 1 on (KIP-853). `None` queries any node.
     let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
 
     let mut voters = voters.clone();
@@ -205,6 +223,8 @@ async fn await_majority(admin: &Admin, id: NodeId) -> Result<Voters, AdminError>
     read_until_majority(id, admin.timeout(), || Voters::read(admin, STYLE)).await
 }
 
+/// Reads the voters until a majority of those other than `id` has caught up. It also returns them after the timeout, or
+/// if waiting cannot make `id` removable, so the caller must check them.
 async fn read_until_majority<F>(
     id: NodeId,
     timeout: Duration,
@@ -221,6 +241,7 @@ where
         if !is_removable || caught_up >= majority(others) || began.elapsed() >= timeout {
             return Ok(voters);
         }
+        // `SILENCE` is how long a command waits before it says what it waits for.
         if began.elapsed() >= terminal::waiting::SILENCE {
             terminal::waiting::report(&format!("only {caught_up} of the {others} other voters have caught up"));
         }
@@ -229,6 +250,7 @@ where
 }
 
 /// An error if the quorum needs this voter, or a warning if it tolerates no failure without it.
+/// `is_dynamic` is true if the quorum's members can be changed at run time.
 fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding> {
     let (others, caught_up) = voters.others(id);
     let needed = Finding::error("needed-voter", format!("node {id} is a voter that cannot be removed")).nodes([id]);
@@ -267,6 +289,7 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 }
 
 /// The controller places new partitions on the node while it runs, also during the drain.
+/// So this fails if a partition outside the run's moves still has a replica on one of these nodes.
 async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<(), Failure> {
     let moved = run.targets();
     let snapshot = read_snapshot(admin, Parts::default()).await?;
@@ -282,6 +305,7 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
         }
     }
 
+    // What is left has no leader, so its replicas could not be copied.
     let offline = snapshot.select(|partition| {
         partition.replicas.iter().any(|id| ids.contains(id)) && !moved.contains_key(&partition.key)
     });
@@ -292,9 +316,12 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
 async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
     let context = format!("node {id} has no replicas, but it is still a voter");
     let voters = await_majority(admin, id).await.map_err(|error| Failure::from(error).about(&context))?;
-    if let Some(finding) = needed_voter(&voters, id, true).filter(|finding| finding.severity == Severity::Error) {
+    // `check_voters` has established that the quorum is dynamic.
+    let is_dynamic = true;
+    if let Some(finding) = needed_voter(&voters, id, is_dynamic).filter(|finding| finding.severity == Severity::Error) {
         return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
     }
+    // A voter is identified by its node id together with its directory id.
     for voter in voters.members.iter().filter(|voter| voter.id == id) {
         let removed = crate::quorum::voters::remove_voter(admin, id, voter.directory_id).await;
         removed.map_err(|error| Failure::from(error).about(&context))?;

@@ -25,6 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A report and the exit code that goes with it.
 pub(super) struct Outcome {
     report: Report,
+    /// `None` leaves the exit code to the report.
     code: Option<u8>,
 }
 
@@ -41,7 +42,7 @@ impl Outcome {
         Outcome { report, code: Some(INTERRUPTED) }
     }
 
-    /// See [`Report::read_by`].
+    /// Makes the report name everything that this client could not read.
     pub(super) fn read_by(self, admin: &Admin) -> Outcome {
         Outcome { report: self.report.read_by(admin), ..self }
     }
@@ -58,6 +59,7 @@ fn document(finding: &Finding) -> Value {
         "severity": finding.severity.name(), "check": finding.check, "problem": finding.problem, "cause": finding.cause,
         "remedy": finding.remedy, "nodes": finding.nodes, "partitions": partitions.collect::<Vec<_>>(),
     });
+    // Conditions are the problems that nodes have raised, on which this finding is based.
     if !finding.conditions.is_empty() {
         document["since_ms"] = json!(finding.since_ms());
         document["conditions"] = json!(finding.conditions);
@@ -83,8 +85,10 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
 fn add_by_cause(report: &mut Report, findings: &[Finding]) {
     let sorted = errors_first(findings);
     let mut documents = Vec::new();
+    // A problem is one finding that is a cause, with the findings that are its effects. Both are indexes into `sorted`.
     for problem in problems::group(&sorted) {
         let cause = &sorted[problem.cause];
+        // The page of the manual on what to do about this check, if there is one.
         let runbook = runbook(cause.check);
         report.line(format!("{}: {}", problem.severity.name(), cause.problem));
         report.line(format!("  clients  {}", problem.clients.describe()));
@@ -93,6 +97,8 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
             report.line(format!("  runbook  {page}"));
         }
 
+        // An effect shows its own cause only if that adds something, and its own remedy only if that works without
+        // repairing the problem.
         let with_cause = problem.effects_with_own_cause(&sorted);
         let with_remedy = problem.effects_with_own_remedy(&sorted);
         for index in &problem.effects {
@@ -118,6 +124,7 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
 
 fn errors_first(findings: &[Finding]) -> Vec<Finding> {
     let mut sorted = findings.to_vec();
+    // `Error` is the lowest severity in this order.
     sorted.shared_sort_by_key(|finding| finding.severity);
     sorted
 }
@@ -184,9 +191,10 @@ impl CheckFlags {
     ) -> Result<Outcome, Failure> {
         let began = Instant::now();
         let (findings, mut report) = loop {
-            // Only the last attempt is reported.
+            // Only the last attempt is reported, so forget the reads that failed in earlier ones.
             admin.unknowns().clear();
             let result = check().await;
+            // `None` if the check has passed. A check that could not run is repeated too.
             let reason = match &result {
                 Ok((findings, _)) => self.blocker(findings).map(|finding| finding.problem.clone()),
                 Err(failure) => Some(failure.to_string()),
@@ -195,8 +203,10 @@ impl CheckFlags {
             let limit = u64::from(self.wait);
             let Some(reason) = reason.filter(|_| waited < limit) else { break result? };
             progress::show(waited, limit, &format!("waiting: {reason}"));
+            // The pause is a twentieth of the time waited so far, between 250 ms and 5 s.
             tokio::time::sleep(RETRY_INTERVAL.max(began.elapsed() / 20).min(20 * RETRY_INTERVAL)).await;
         };
+
         let has_passed = self.blocker(&findings).is_none();
         match self.groups_by_cause {
             true => add_by_cause(&mut report, &findings),
@@ -208,6 +218,8 @@ impl CheckFlags {
         Ok(if has_passed { Outcome::success(report) } else { Outcome::rejected(report) })
     }
 
+    /// The first finding that fails the check: an error, or with `--strict` also a warning, unless its check is
+    /// ignored.
     fn blocker<'a>(&self, findings: &'a [Finding]) -> Option<&'a Finding> {
         let mut counted = findings.iter().filter(|finding| !self.ignore.iter().any(|check| check == finding.check));
         counted.find(|finding| self.strict || finding.severity == Severity::Error)

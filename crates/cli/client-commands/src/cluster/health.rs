@@ -70,6 +70,7 @@ fn service_checks() -> impl Iterator<Item = &'static str> {
     raised.chain(of_nodes).map(|kind| kind.name)
 }
 
+/// Runs the checks of the crate `health`, and adds what the replica planner and the balancer know.
 async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>, Failure> {
     let (mut findings, mut snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
     findings.extend(health::checks::too_few_brokers(&snapshot, expected_brokers));
@@ -78,12 +79,17 @@ async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>,
         snapshot.draining = reassignment::balancer::drained_brokers(admin).await;
         findings.extend(uneven(&snapshot));
     }
+    // For a broker that is down, the remedy also offers a drain if that would be accepted.
     offer_drains(&mut findings, &snapshot);
+    // A finding that the balancer would end also says what the balancer does about it, or why it cannot act.
     reassignment::balancer::explain_findings(admin, &mut findings).await;
     Ok(findings)
 }
 
+/// A warning if a rebalance would copy more than `UNEVEN_PERCENT` of the replicas. `None` also if no rebalance is
+/// possible.
 fn uneven(snapshot: &Snapshot) -> Option<Finding> {
+    // The default placement excludes no broker and respects racks.
     let (brokers, partitions) = planner_input(snapshot, &Placement::default());
     let moves = plan(&brokers, &partitions, Goal::Rebalance).ok()?;
     let copies: usize = moves.iter().map(|planned| planned.added().count()).sum();

@@ -63,6 +63,7 @@ pub(super) struct History {
 impl History {
     pub(super) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
         require_brokers(admin)?;
+        // A caller without Describe on the cluster gets a note that some changes and names are hidden.
         history::note_if_restricted(admin).await;
         if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
             return Err(Failure::usage("--since must be before --until"));
@@ -70,7 +71,9 @@ impl History {
         let as_csv = self.csv;
         let query = self.query();
 
-        let show_progress = |left| terminal::progress(&format!("searching the history, now at offset {left}"));
+        let show_progress = |offset| terminal::progress(&format!("searching the history, now at offset {offset}"));
+        // An operation, such as a rebalance, can have many entries. For the text, the limit counts operations instead
+        // of entries.
         let mut history = match as_csv || as_json {
             true => history::read(admin, &query, &show_progress).await?,
             false => history::read_operations(admin, &query, &show_progress).await?,
@@ -85,9 +88,11 @@ impl History {
         history.changes.shared_sort_by(|a, b| a.at_ms.cmp(&b.at_ms));
 
         let mut report = Report::new();
+        // `next_offset` is set if the search has ended before the start of the history.
         if history.next_offset.is_some() && history.failure.is_none() {
             report.line("(a higher --limit shows older changes)");
         }
+        // The operations are ordered with the newest first, and are printed with the oldest first.
         for operation in operations.iter().rev() {
             print(&mut report, operation);
         }
@@ -110,6 +115,8 @@ impl History {
             _ => (self.kind, self.name),
         };
         let limit = self.limit.map_or(if self.csv { usize::MAX } else { DEFAULT_LIMIT }, |limit| limit as usize);
+        // Routine entries stand for requests that applications repeat all the time, so only CSV has them. Without
+        // `before_offset`, the search starts at the newest entry.
         ChangeQuery {
             kind,
             name,
@@ -127,15 +134,19 @@ impl History {
 /// Prints the rows as they are formatted, because the history has no limit. Returns the warnings.
 fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
     const LIMIT_NOTE: &str = "--limit has left out older changes";
+    // The entries come oldest first, with a gap entry at the end for each thing that the file lacks.
     let entries = export::take_entries(&mut history, LIMIT_NOTE, runtime::Clock::system().now_ms());
 
     terminal::print(&(export::COLUMNS.join(",") + "\n"))?;
     for entries in entries.chunks(ROWS_PER_WRITE) {
         let mut rows = Report::new();
         for change in entries {
+            // `cell` quotes the text and keeps a spreadsheet from evaluating it. Its second result says whether that
+            // changed the text.
             let cells = export::row(change, time::format(change.at_ms)).map(|text| record_filter::csv::cell(&text).0);
             rows.data(terminal::data(&cells.join(",")));
         }
+        // `false` prints text instead of JSON.
         rows.print(false)?;
     }
 
@@ -148,8 +159,10 @@ fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
     Ok(report)
 }
 
+/// Adds one line for a change, and one for each key that it has set, changed or removed.
 fn print(report: &mut Report, change: &Change) {
     let at = time::format(change.at_ms);
+    // A gap marks a place where changes may be missing.
     if change.is_gap() {
         return report.line(format!("{at}  GAP: {}", change.action));
     }
@@ -179,6 +192,7 @@ fn print(report: &mut Report, change: &Change) {
 
     for (key, before, after) in change.differences().take(MAX_SHOWN_KEYS) {
         report.line(match (before, after) {
+            // `HIDDEN` replaces a secret, so two hidden values that look equal may still differ.
             (Some(before), Some(after)) if before == after && !after.contains(HIDDEN) => format!("    {key}: {after}"),
             (Some(before), Some(after)) => format!("    {key}: {before} -> {after}"),
             (Some(before), None) => format!("  - {key}: {before}"),

@@ -85,6 +85,7 @@ impl Cluster {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Cluster { connect, verb } = self;
         let outcome = block_on(async {
+            // The client records each read that fails, and `read_by` makes the report name these.
             let admin = connect.admin()?.recording(&Unknowns::default());
             Ok(verb.run(&admin, connect.json).await?.read_by(&admin))
         });
@@ -120,6 +121,7 @@ impl Describe {
 
         // The requests for the load and the conditions record what a broker does not report.
         let unrecorded = admin.unrecorded();
+        // The probe connects to each broker. `STYLE` says how the crate `health` words errors and shows progress.
         let probe = if admin.is_for_controllers() { None } else { Some(Nodes::read(&unrecorded, STYLE).await) };
         let has_failed_probe = matches!(probe, Some(Err(_)));
         if let Some(Err(error)) = &probe {
@@ -155,6 +157,7 @@ impl Describe {
         }
 
         if !self.fenced {
+            // This adds a note for each broker that is down.
             activity::stopped::note(admin, "it is not listed; --fenced includes it").await;
         }
         if !admin.is_for_controllers() && active.len() > 1 {
@@ -162,13 +165,14 @@ impl Describe {
         }
 
         if !admin.is_for_controllers() {
-            let mut found = ::health::conditions::read(admin, &Default::default()).await;
-            found.retain(|active| {
+            // Conditions are the problems that nodes raise. Only those about a node itself belong in this report.
+            let mut conditions = ::health::conditions::read(admin, &Default::default()).await;
+            conditions.retain(|active| {
                 active.reporting_node.is_some() && active.subject.topic.is_none() && active.subject.group.is_none()
             });
             // Dead voters are unreachable brokers, or they make the brokers raise conditions.
-            let is_in_doubt =
-                !unreachable.is_empty() || found.iter().any(|active| active.severity == ::conditions::Severity::Error);
+            let is_in_doubt = !unreachable.is_empty()
+                || conditions.iter().any(|active| active.severity == ::conditions::Severity::Error);
             if let Some(probed) = probed.filter(|_| is_in_doubt)
                 && let Some(no_quorum) = probed.lost_quorum(&unrecorded, STYLE).await
             {
@@ -178,9 +182,11 @@ impl Describe {
                 admin
                     .unknowns()
                     .note(format!("{problem} ({cause}), so the brokers' metadata may be outdated; {remedy}"));
-                nodes::defer_to_quorum(&no_quorum, &mut found);
+                // The conditions that follow from the lost quorum get new remedies, because their own could contradict
+                // this one.
+                nodes::defer_to_quorum(&no_quorum, &mut conditions);
             }
-            crate::conditions::add(&mut report, &found);
+            crate::conditions::add(&mut report, &conditions);
         }
         Ok(report)
     }
@@ -199,7 +205,8 @@ fn state_of(is_fenced: bool, responds: Option<bool>, is_controller: bool) -> &'s
 
 /// Apache Kafka reports no load. For any other broker without a row, the client records the reason.
 async fn print_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
-    let loads = Vec::from_iter(activity::load::read(admin, brokers, 0).await.brokers);
+    let busiest_partitions = 0;
+    let loads = Vec::from_iter(activity::load::read(admin, brokers, busiest_partitions).await.brokers);
     if !loads.is_empty() {
         report.line("");
         report.table(&crate::load::broker_table(&loads), "");
@@ -225,6 +232,7 @@ impl Unregister {
     /// The broker is unregistered already, so a request that fails only leaves a note instead of its warning.
     async fn warn_if_in_use(&self, admin: &Admin) {
         let id = self.id;
+        // Controllers do not describe topics, so the replicas cannot be counted through them.
         let topics =
             if admin.is_for_controllers() { Vec::new() } else { admin.list_topics().await.unwrap_or_default() };
         let described = admin.describe_topics(topics.into_iter().map(|topic| topic.name)).await;

@@ -44,6 +44,7 @@ pub(super) struct MoveFlags {
 
 impl MoveFlags {
     /// Whether a flag asks for something that the balancer would ignore.
+    /// The balancer is the part of Vltava that moves replicas by itself.
     pub(super) fn needs_own_run(&self) -> bool {
         self.throttle.is_some() || !self.exclude.is_empty() || self.ignore_racks
     }
@@ -52,7 +53,9 @@ impl MoveFlags {
 /// How a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
+    /// A finding is an error, so nothing was changed.
     Rejected,
+    /// A dry run.
     Planned,
     Interrupted,
     Cancelled,
@@ -68,10 +71,12 @@ pub(super) struct Run<'a> {
     /// The reassignments that were in progress at the start.
     resumed: Vec<Move>,
     moves: Vec<Move>,
+    /// Whether the balancer moves the replicas, instead of this command.
     is_delegated: bool,
     pub(super) findings: Vec<Finding>,
 }
 
+/// Reads all that a plan needs: partitions, disks, broker configs, reassignments in progress and traffic.
 pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
     require_brokers(admin)?;
     let snapshot = read_snapshot(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
@@ -81,6 +86,7 @@ pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
         }
         _ => failure,
     })?;
+    // This also adds the brokers that the balancer drains, which the plan must not fill.
     reassignment::rates::read(admin, &mut snapshot, runtime::Clock::system().now_ms()).await;
     Ok(snapshot)
 }
@@ -92,6 +98,7 @@ impl<'a> Run<'a> {
             return Err(Failure::usage(format!("--exclude: the cluster has no broker {id}")));
         }
         let throttle = Throttle::new(snapshot, flags.throttle);
+        // The run must not overwrite a throttle rate that the operator has set on a broker.
         let findings = throttle.conflict().into_iter().collect();
         let mut run = Run {
             flags,
@@ -104,10 +111,13 @@ impl<'a> Run<'a> {
             findings,
         };
         if !flags.cancel {
+            // The run waits for the reassignments in progress, so one that can never finish is an error.
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
             let (brokers, mut partitions) = planner_input(snapshot, &placement);
+            // Partitions without a leader are left out of the plan, so that they do not hold up the others.
             run.findings.extend(skip_offline(snapshot, goal, &mut partitions));
+            // A rebalance warns that it leaves the brokers empty that the balancer drains.
             run.findings.extend(drained(snapshot).filter(|_| goal == Goal::Rebalance));
             match plan::plan(&brokers, &partitions, goal) {
                 Ok(moves) => run.moves = moves,
@@ -123,9 +133,12 @@ impl<'a> Run<'a> {
         // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
         self.findings.retain(|finding| !matches!(finding.check, "stuck-reassignment" | "cordoned"));
         if !has_error(&self.findings) {
+            // The balancer fills disks only up to a limit. If the replicas do not fit below it, its drain would never
+            // end.
             self.findings.extend(too_full_for_balancer(self.snapshot, self.goal.leaving()));
         }
         if has_error(&self.findings) || self.flags.dry_run {
+            // In these two cases, `execute` only reports and moves nothing.
             return self.execute(admin).await;
         }
         self.is_delegated = true;
@@ -135,13 +148,14 @@ impl<'a> Run<'a> {
 
     /// Adds these brokers to those that the balancer drains, and waits until they are empty.
     pub(super) async fn hand_over(&mut self, admin: &Admin, ids: &[NodeId]) -> Result<Status, Failure> {
-        // A poll that fails is repeated.
+        // A poll that fails is repeated, so it is not recorded as something that the report lacks.
         let admin = &admin.unrecorded();
         let mut stop = Stop::new()?;
         let status = tokio::select! {
             drained = super::balancer::drain(admin, ids) => drained.map(|()| Status::Done)?,
             () = stop.asked() => Status::Interrupted,
         };
+        // The balancer continues after an interruption, and the summary must say so.
         self.is_delegated |= status == Status::Interrupted;
         Ok(status)
     }
@@ -160,6 +174,7 @@ impl<'a> Run<'a> {
         // The moves can take hours, so the operator learns now what the plan lacks. Their own polls are repeated until
         // they succeed, and leave no hole in the report.
         terminal::end_progress();
+        // The empty list means that no failed read has been reported yet.
         warn_of_unknowns(&admin.unknowns(), &[]);
         let admin = &admin.unrecorded();
 
@@ -175,6 +190,8 @@ impl<'a> Run<'a> {
 
     async fn move_all(&mut self, admin: &Admin) -> Result<(), Failure> {
         let max_moves = self.flags.max_moves.into();
+        // A rebalance ends with a preferred leader election in all partitions, and a drain only in those that it has
+        // moved.
         let elects_all = self.goal == Goal::Rebalance;
         run::execute(admin, &Screen, &mut self.throttle, &self.moves, max_moves, elects_all).await.map_err(failure)
     }
@@ -194,6 +211,8 @@ impl<'a> Run<'a> {
             });
         self.moves =
             cancelled.into_iter().map(|running| Move { from: running.to, to: running.from, ..running }).collect();
+        // A cancellation deletes the new replicas. In a partition without a leader, those may have the only records, so
+        // its move is kept.
         let spared = run::spare_leaderless(self.snapshot, &mut self.moves);
         if let Some(warning) = &spared {
             terminal::warn(warning);
@@ -221,6 +240,7 @@ impl<'a> Run<'a> {
         }
 
         let loads = run::loads(self.snapshot, &self.targets());
+        // The balancer may choose other brokers than the plan, so the planned loads would mislead.
         if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel && !self.is_delegated {
             report.table(&self.load_table(&loads), "no brokers");
         }
@@ -239,6 +259,7 @@ impl<'a> Run<'a> {
         report
     }
 
+    /// The bytes that the moves copy. A cancellation copies nothing.
     fn copied_bytes(&self) -> u64 {
         self.resumed.iter().chain(&self.moves).filter(|_| !self.flags.cancel).map(Move::copied_bytes).sum()
     }

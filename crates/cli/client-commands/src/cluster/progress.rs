@@ -12,6 +12,7 @@ const MAX_TEXT_CHARS: usize = 50;
 pub(super) struct Screen;
 
 impl Observer for Screen {
+    // Each pair is the finished part and the total. `work` combines partitions and bytes in one measure.
     fn progress(&self, Progress { moves, bytes, work, .. }: Progress) {
         let [copied, total] = [bytes.0, bytes.1].map(size::format);
         show(work.0, work.1, &format!("{} of {}, {copied} of {total}", moves.0, counted(moves.1, "partition")));
@@ -39,6 +40,7 @@ pub(super) fn show(done: u64, total: u64, text: &str) {
 }
 
 fn bar(done: u64, total: u64, text: &str) -> String {
+    // A total of 0 counts as complete.
     let percent = (u128::from(done.min(total)) * 100).checked_div(u128::from(total)).unwrap_or(100) as usize;
     let filled = "#".repeat(percent * BAR_WIDTH / 100);
     let text: String = terminal::visible(text).chars().take(MAX_TEXT_CHARS).collect();

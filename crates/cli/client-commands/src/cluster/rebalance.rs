@@ -27,9 +27,11 @@ impl Rebalance {
         if !self.flags.dry_run && !self.flags.cancel {
             // Without the balancer's status, the moves could fill a broker that it is draining.
             let balancer = reassignment::balancer::status_for_drain(admin).await?;
+            // The list of brokers to drain has no effect while the balancer is off.
             snapshot.draining = if balancer.is_enabled { balancer.draining } else { Vec::new() };
         }
         let mut run = Run::new(&self.flags, Goal::Rebalance, &snapshot)?;
+        // The cancellation covers all reassignments, so warn if some are the balancer's own.
         if self.flags.cancel
             && let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await
         {

@@ -8,6 +8,7 @@ use vltava_client::Admin;
 
 use super::progress;
 
+/// How the crate `health` words errors and sizes, and shows its progress.
 pub(crate) const STYLE: Style = Style { error: explain, size: size::format, progress: progress::show };
 
 /// Controllers do not describe topics or log directories.
@@ -22,6 +23,7 @@ pub(super) async fn read_snapshot(admin: &Admin, parts: Parts) -> Result<Snapsho
     Snapshot::read(admin, parts, STYLE).await.map_err(failure)
 }
 
+/// The error of a read, with the topic or broker that the request was about.
 pub(crate) fn failure(ReadError { subject, error }: ReadError) -> Failure {
     match subject {
         Some(subject) => Failure::from(error).about(subject),

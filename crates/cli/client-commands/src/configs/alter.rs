@@ -55,6 +55,7 @@ struct Changes {
 
 impl Changes {
     fn all(&self) -> Vec<ConfigChange> {
+        // `plain` turns a size or a duration with a unit, such as `7d`, into the number that the key expects.
         let set = |(key, typed): &(String, String)| ConfigChange::set(key, config::units::plain(key, typed));
         let mut all: Vec<ConfigChange> = self.set.iter().map(set).collect();
         all.extend(self.delete.iter().map(ConfigChange::delete));
@@ -101,17 +102,23 @@ impl Alter {
             }
         }
 
+        // Setting such a key dismisses a condition, which is a problem that a broker reports until the operator
+        // acknowledges it.
         let dismisses = self.changes.set.iter().any(|(key, _)| key.ends_with(".dismissed.ms"));
         if dismisses && !self.validate_only && !altered.is_empty() {
             report.line("The dismissal is stored. Brokers can report the condition for about 5 more seconds.");
         }
         if !altered.is_empty() {
+            // A doubt is a warning about a value that is valid, but probably not what the user means.
             let doubts = self.changes.set.iter().filter_map(|(key, typed)| health::doubts::setting(key, typed));
             for doubt in doubts {
                 terminal::warn(&doubt);
             }
+            // This warns if the keys ask for a table, and no table service runs.
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
         }
+        // If `vltava apply` or the operator manages a topic, its next run undoes the change, except for keys that it
+        // leaves alone.
         if !names.iter().all(|key| manifests::outlasts_runs(key)) {
             ownership::warn(admin, ownership::TOPIC, topics).await;
         }
@@ -121,6 +128,7 @@ impl Alter {
     }
 
     /// Shows what a lower retention deletes, and asks unless the request is only validated.
+    /// It fails if the user declines.
     async fn confirm_loss(
         &self,
         admin: &Admin,
@@ -130,6 +138,7 @@ impl Alter {
         terminal::progress("checking whether the change deletes records");
         let preview = activity::retention::preview(admin, resources, changes, Clock::system().now_ms()).await;
         terminal::end_progress();
+        // The notes say what the preview could not find out.
         if preview.topics.is_empty() && preview.notes.is_empty() {
             return Ok(());
         }

@@ -57,10 +57,11 @@ impl Describe {
         Ok(report)
     }
 
+    /// A key that `--key` names is always shown. Without `--key` and `--all`, only dynamic overrides are.
     fn shows(&self, entry: &ConfigEntry) -> bool {
-        let named = self.key.is_empty() || self.key.contains(&entry.name);
-        let set = !matches!(entry.source, ConfigSource::Default | ConfigSource::StaticBroker);
-        named && (self.all || !self.key.is_empty() || set)
+        let is_selected = self.key.is_empty() || self.key.contains(&entry.name);
+        let is_override = !matches!(entry.source, ConfigSource::Default | ConfigSource::StaticBroker);
+        is_selected && (self.all || !self.key.is_empty() || is_override)
     }
 
     fn add_to_report(&self, report: &mut Report, entries: &[&ConfigEntry]) {
@@ -71,6 +72,7 @@ impl Describe {
                 (Some(value), _) => value,
                 (None, _) => "(none)",
             };
+            // On a terminal, `annotated` adds the short form of a large size.
             table.row([entry.name.as_str(), &size::annotated(&entry.name, value), origin(entry.source)]);
         }
         let empty = match self.key.is_empty() {

@@ -29,6 +29,7 @@ impl Configs {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Configs { mut connect, verb } = self;
+        // A destructive command prints which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Alter(_));
         connect.run(async |admin| match verb {
             Verb::Describe(verb) => verb.run(&admin).await,

@@ -11,6 +11,7 @@ pub(super) struct Record {
     pub(super) value: String,
 }
 
+/// The source of the demo's records. A tick is one step of 200 ms, in which each use (an example scenario) sends some.
 pub(super) struct Generator {
     /// The number of earlier ticks.
     pub(super) ticks: u64,

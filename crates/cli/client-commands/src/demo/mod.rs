@@ -70,6 +70,7 @@ impl Demo {
         block_on(async {
             let mut stop = Stop::new()?;
             let servers = self.servers()?;
+            // `--remove` starts a node only if there is data to remove the demo from.
             let mut node = OwnNode::start_if_missing(&servers, self.remove).await?;
 
             let outcome = self.use_cluster(servers, node.as_mut(), &mut stop).await;
@@ -97,12 +98,16 @@ impl Demo {
         Ok(servers.to_owned())
     }
 
+    /// Runs the demo until it fails or gets a stop signal, or removes it. `node` is the one that the demo has started,
+    /// if any.
     async fn use_cluster(
         &self,
         servers: String,
         mut node: Option<&mut OwnNode>,
         stop: &mut Stop,
     ) -> Result<ExitCode, Failure> {
+        // `finish` lets the work complete despite a stop signal. It returns `None` after a second signal or a grace
+        // period.
         let addresses = match node.as_mut() {
             Some(node) => stop.finish(node.ready()).await.ok_or_else(interrupted)??,
             None => Value::Null,
@@ -117,13 +122,15 @@ impl Demo {
         let mut readers = readers::Readers::start(&target.settings)?;
         page(&target, &topics, node.is_some()).print(self.connect.json)?;
 
+        // Dropping `stop_queries` ends the queries. The future is fused, so that `is_terminated` can tell whether it
+        // has ended.
         let (stop_queries, queries_stopped) = oneshot::channel();
         let mut queries = std::pin::pin!(run_queries(&target, &topics, from_ms, queries_stopped).fuse());
         let outcome = tokio::select! {
             outcome = &mut queries => outcome.map(|()| ExitCode::SUCCESS),
             failure = writer.keep_writing() => Err(failure),
             failure = readers.failed() => Err(failure),
-            // The members could not leave their groups.
+            // Without the node, the members could not leave their groups, so they are not stopped.
             () = OwnNode::ended(node) => {
                 drop(stop_queries);
                 stop.finish(queries).await;
@@ -149,6 +156,7 @@ impl Demo {
         }
 
         let admin = self.connect.admin()?;
+        // The result is not needed. This fails early if the cluster cannot be reached.
         admin.nodes().await?;
         let registry = schemas::registry(&settings).await?;
         let usual_console = connection::is_local(&settings).then_some(LOCAL_CONSOLE);
@@ -170,6 +178,7 @@ fn interrupted() -> Failure {
 }
 
 /// Runs the standing queries until `stopped` completes, or until one fails.
+/// A standing query runs repeatedly over a time window, and writes its rows to a topic. `from_ms` is where it starts.
 #[cfg(feature = "sql")]
 async fn run_queries(
     target: &Target,
@@ -177,6 +186,7 @@ async fn run_queries(
     from_ms: Option<i64>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), Failure> {
+    // If the demo has a Connect worker, one query runs there as a connector. The others run in this process.
     let is_connector = |topic: &&Topic| topic.name == uses::CONNECTOR_TOPIC && target.connect_url.is_some();
     let (connectors, own): (Vec<&Topic>, Vec<&Topic>) = topics.iter().copied().partition(is_connector);
     let mut queries = queries::Queries::start(target, &own, from_ms)?;
@@ -190,6 +200,7 @@ async fn run_queries(
                 ));
             }
         }
+        // This never completes, so that the start of the connector does not end the `select!`.
         std::future::pending().await
     };
     let outcome = tokio::select! {
@@ -209,6 +220,7 @@ async fn run_queries(_: &Target, _: &[&Topic], _: Option<i64>, stopped: oneshot:
 }
 
 /// Creates what is missing, and gives new topics a short past. Also returns when that past starts.
+/// That time is `None` if some topics existed already, because then no past is written.
 async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, Option<i64>), Failure> {
     let is_possible = |topic: &&Topic| target.registry.is_some() || !topic.needs_registry();
     let topics: Vec<&Topic> = uses::topics().filter(is_possible).collect();
@@ -225,6 +237,7 @@ async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, Option
     Ok((writer, topics, from_ms))
 }
 
+/// Deletes all that the demo has created. `found.foreign` are topics that have one of its names, but are not its own.
 async fn remove(target: &Target) -> Result<Report, Failure> {
     let found = topics::find(&target.admin).await?;
     // First, because this fails while a demo is running.

@@ -35,6 +35,7 @@ impl OwnNode {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--port", port, "--json", "--log", "warn", "--stop-on-eof"]);
         let lake = Lake::new();
+        // A node that is started only for `--remove` needs no Connect worker and no table service.
         if !needs_data {
             let keys = services::node_keys(port.parse().unwrap_or_default(), &lake);
             command.args(keys.iter().flat_map(|key| ["--set", key]));
@@ -48,6 +49,7 @@ impl OwnNode {
     }
 
     /// Waits for the node's addresses.
+    /// They are the JSON document that `vltava serve --json` prints as its first line when it is ready.
     pub(super) async fn ready(&mut self) -> Result<Value, Failure> {
         let output = self.0.stdout.take();
         let read = move || BufReader::new(output?).lines().next()?.ok();
@@ -71,6 +73,7 @@ impl OwnNode {
 
     /// Stops the node cleanly.
     pub(super) async fn stop(mut self) -> Result<(), Failure> {
+        // The node runs with `--stop-on-eof`, so closing its standard input stops it.
         drop(self.0.stdin.take());
         let status = tokio::task::spawn_blocking(move || self.wait()).await??;
         if status.success() { Ok(()) } else { Err(Failure::new(format!("the node has failed ({status}); see above"))) }

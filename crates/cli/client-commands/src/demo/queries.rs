@@ -23,6 +23,8 @@ pub(super) struct Queries {
     running: watch::Sender<()>,
 }
 
+/// When a standing query runs: every `every_s` seconds, over the last `window_s`. It has no position to resume from
+/// yet.
 pub(super) fn schedule(standing: &Standing, from_ms: Option<i64>) -> Schedule {
     Schedule {
         every_ms: standing.every_s * 1_000,
@@ -43,6 +45,7 @@ impl Queries {
             let mut keys = target.settings.pairs.clone();
             pairs::set(&mut keys, "client.id", &format!("{CLIENT_PREFIX}{}", standing.name));
             let query = Query {
+                // `.0` is the configuration without the warnings about its keys.
                 admin: Admin::new(AdminConfig::from_properties(keys.clone())?.0)?,
                 producer: Producer::new(ProducerConfig::from_properties(keys)?.0)?,
                 registry: target.registry.clone(),
@@ -60,6 +63,7 @@ impl Queries {
         match self.tasks.join_next().await {
             Some(Ok(Err(failure))) => failure,
             Some(Err(error)) => error.into(),
+            // A query ends without an error only when it is stopped, and there may be no query at all.
             Some(Ok(Ok(()))) | None => std::future::pending().await,
         }
     }
@@ -85,15 +89,18 @@ impl Query {
         // Users may write records of their own to the demo's topics.
         let options = Options { skips_errors: true, ..Options::default() };
         loop {
+            // Masks hide data from a caller, and the demo has none.
             let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
             let task = Task::Standing(self.text.to_owned(), self.schedule.clone());
-            let mut run = Run::start(cluster, options.clone(), task, false).map_err(Failure::new)?;
+            let is_background = false;
+            let mut run = Run::start(cluster, options.clone(), task, is_background).map_err(Failure::new)?;
             let outcome = tokio::select! {
                 outcome = self.write_rows(&mut run) => Some(outcome),
                 _ = stopped.changed() => None,
             };
             run.stop().await;
 
+            // `None` means that the demo is stopping.
             match outcome {
                 None => return Ok(()),
                 Some(outcome) => outcome.map_err(|failure| failure.about(format!("the query for {}", self.topic)))?,
@@ -110,6 +117,8 @@ impl Query {
             match run.next().await {
                 Ok(Some(Event::Columns(names))) => columns = names,
                 Ok(Some(Event::Row(values))) => rows.push(values),
+                // A step is one run over a window. Its rows are sent when it is complete, and then the position
+                // advances, so that a restart resumes after them.
                 Ok(Some(Event::Step(step))) => {
                     for values in rows.drain(..) {
                         self.send(Output::of(&columns, &values, step.position.end_ms).map_err(Failure::new)?).await?;
@@ -117,7 +126,8 @@ impl Query {
                     self.schedule.position = Some(step.position);
                 }
                 Ok(Some(_)) => {}
-                // A laptop that has slept for a day wakes up behind the topics' retention.
+                // A laptop that has slept for a day wakes up behind the topics' retention, so the query forgets its
+                // position.
                 Err(error) if error.kind == ErrorKind::Deleted => {
                     self.schedule = Schedule { from_ms: None, position: None, ..self.schedule };
                     return Ok(());
@@ -134,6 +144,7 @@ impl Query {
             Some(key) => record.key(key),
             None => record,
         };
+        // The first `await` queues the record, and the second waits for its acknowledgement.
         self.producer.send(record).await?.await?;
         Ok(())
     }

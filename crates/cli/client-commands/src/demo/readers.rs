@@ -41,6 +41,7 @@ pub(super) struct Readers {
 }
 
 impl Readers {
+    /// Starts the consumers of `CONSUMERS`, and one share consumer that works on the queue.
     pub(super) fn start(settings: &Settings) -> Result<Readers, Failure> {
         let (running, stopped) = watch::channel(());
         let mut tasks = JoinSet::new();
@@ -48,12 +49,14 @@ impl Readers {
             let mut keys = member_keys(settings, group, number);
             pairs::set(&mut keys, "auto.offset.reset", "earliest");
             pairs::set(&mut keys, "max.poll.records", "10000");
+            // `.0` is the configuration without the warnings about its keys.
             let mut consumer = Consumer::new(ConsumerConfig::from_properties(keys)?.0)?;
             consumer.subscribe(topics.iter().copied())?;
             tasks.spawn(consume(consumer, pause, stopped.clone()));
         }
 
         let mut keys = member_keys(settings, REVIEWERS, CONSUMERS.len());
+        // The user's settings may have consumer keys that a share consumer does not allow.
         keys.retain(|(key, _)| !ShareConsumerConfig::rejects(key));
         let mut worker = ShareConsumer::new(ShareConsumerConfig::from_properties(keys)?.0)?;
         worker.subscribe([QUEUE]);
@@ -66,6 +69,7 @@ impl Readers {
         match self.tasks.join_next().await {
             Some(Ok(Err(failure))) => failure,
             Some(Err(error)) => error.into(),
+            // A member ends without an error only when it is stopped.
             Some(Ok(Ok(()))) | None => std::future::pending().await,
         }
     }
@@ -84,12 +88,14 @@ fn member_keys(settings: &Settings, group: &str, number: usize) -> Pairs {
     keys
 }
 
+/// Polls and discards records, and pauses after each poll that had some.
 async fn consume(mut consumer: Consumer, pause: Duration, mut stopped: watch::Receiver<()>) -> Result<(), Failure> {
     loop {
         let has_read = tokio::select! {
             polled = consumer.poll(POLL) => !polled?.is_empty(),
             _ = stopped.changed() => break,
         };
+        // The timeout is the pause. `Ok` means that the stop came first.
         if has_read && tokio::time::timeout(pause, stopped.changed()).await.is_ok() {
             break;
         }

@@ -20,9 +20,11 @@ pub(super) async fn registry(settings: &Settings) -> Result<Option<Client>, Fail
     }
     // This client has the usual timeout, which a registry that first loads its topic may need.
     let Ok(local) = connection::required(settings) else { return Ok(None) };
+    // The list is only a probe: it has all subjects that are not soft-deleted.
     Ok(local.subjects(None, false).await.is_ok().then_some(local))
 }
 
+/// Registers the schema of each topic that has one. Without a registry, there are no encoders.
 pub(super) async fn register(registry: Option<&Client>) -> Result<Encoders, Failure> {
     let mut encoders = Encoders::new();
     let Some(registry) = registry else { return Ok(encoders) };
@@ -31,6 +33,7 @@ pub(super) async fn register(registry: Option<&Client>) -> Result<Encoders, Fail
     for topic in uses::topics() {
         let Some((schema_type, text)) = topic.schema else { continue };
         let schema = ResolvedSchema::parse(schema_type, text)?;
+        // `fetch` registers the schema if the subject does not have it yet.
         let writer = encoder.fetch(topic.name, Some(&schema)).await;
         encoders.insert(topic.name, writer.map_err(|error| Failure::from(error).about(topic.name))?);
     }
@@ -38,6 +41,7 @@ pub(super) async fn register(registry: Option<&Client>) -> Result<Encoders, Fail
 }
 
 /// Soft-deletes the demo's versions, except those of the `foreign` topics. Returns their subjects.
+/// The `foreign` topics have one of the demo's names, but were not created by it.
 pub(super) async fn remove(registry: Option<&Client>, foreign: &[String]) -> Result<Vec<String>, Failure> {
     let mut subjects = Vec::new();
     let Some(registry) = registry else { return Ok(subjects) };
@@ -45,11 +49,13 @@ pub(super) async fn remove(registry: Option<&Client>, foreign: &[String]) -> Res
     for topic in uses::topics().filter(|topic| foreign.iter().all(|name| name != topic.name)) {
         let Some((schema_type, text)) = topic.schema else { continue };
         let subject = format!("{}-value", topic.name);
-        let version = match registry.lookup(&subject, &Definition::new(schema_type, text), false).await {
+        let normalize = false;
+        let version = match registry.lookup(&subject, &Definition::new(schema_type, text), normalize).await {
             Err(Error::Registry { status: 404, .. }) => continue,
             found => found?.version,
         };
-        registry.delete_version(&subject, Some(version), false).await?;
+        let permanent = false;
+        registry.delete_version(&subject, Some(version), permanent).await?;
         subjects.push(subject);
     }
     Ok(subjects)

@@ -51,6 +51,7 @@ impl Drop for Lake {
 pub(super) fn node_keys(port: u16, lake: &Lake) -> Vec<String> {
     // As the node's other services do, these keep their distance from its port. The system chooses for a taken one.
     let listener = |usual: i32| {
+        // Port 0 is what lets the system choose.
         let wanted = u16::try_from(usual - PORTS[0] + i32::from(port)).unwrap_or(0);
         format!("localhost:{}", if TcpListener::bind(("localhost", wanted)).is_ok() { wanted } else { 0 })
     };
@@ -80,6 +81,7 @@ pub(super) async fn start_connector(
     let super::uses::Kind::Results(standing) = topic.kind else { return Ok(()) };
     let schedule = super::queries::schedule(standing, from_ms);
     let config = topic_sql::connector::config(standing.text, &schedule, &topic_sql::Options::default(), topic.name);
+    // The worker is the demo's own, and needs neither TLS nor a login.
     let worker = manifests::ConnectClient::new(url, None, None)?;
     worker.put_without_offsets(standing.name, &config).await
 }

@@ -19,6 +19,8 @@ pub(super) struct Found {
     pub(super) foreign: Vec<String>,
 }
 
+/// Sorts the topics with the demo's names into its own and foreign ones. `MARK` is a config key and a value that no
+/// user would choose.
 pub(super) async fn find(admin: &Admin) -> Result<Found, Failure> {
     let mut listed = admin.list_topics().await?;
     listed.retain(|listing| uses::topics().any(|topic| topic.name == listing.name));
@@ -58,6 +60,7 @@ pub(super) async fn create(admin: &Admin, topics: &[&Topic]) -> Result<bool, Fai
 /// Short segments let retention and compaction bound a demo that runs for days.
 fn definition(topic: &Topic) -> NewTopic {
     let new = NewTopic { partitions: Some(PARTITIONS), ..NewTopic::with_defaults(topic.name) };
+    // Segments roll after ten minutes, and records are kept for a day.
     let new = new.config(MARK.0, MARK.1).config("segment.ms", "600000");
     match topic.kind {
         Kind::Table => new.config("cleanup.policy", "compact"),

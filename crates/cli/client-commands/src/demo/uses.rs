@@ -147,6 +147,7 @@ pub(super) fn topics() -> impl Iterator<Item = &'static Topic> {
     USES.iter().flat_map(|case| case.topics)
 }
 
+/// Two log lines in each tick, of which 5% are errors and 10% warnings. A second has five ticks.
 fn logs(data: &mut Generator) {
     let frontend = data.pick(&["web", "mobile", "admin", "cdn", "kiosk"]);
     let backend = data.pick(&["cart", "billing", "search", "mail"]);
@@ -161,6 +162,7 @@ fn logs(data: &mut Generator) {
     }
 }
 
+/// A sale in each tick, a refund every five seconds, and an order every two.
 fn analytics(data: &mut Generator) {
     let (product, cents) = data.pick(&[("tea", 250), ("coffee", 320), ("cocoa", 290), ("juice", 410)]);
     let shop = data.pick(&["prague", "brno", "ostrava", "plzen"]);
@@ -181,6 +183,7 @@ fn analytics(data: &mut Generator) {
 
 /// The database is above the alerts' limit of 80% for 15 seconds of every 30.
 fn metrics(data: &mut Generator) {
+    // 150 ticks are 30 seconds.
     let database = if data.ticks % 150 < 75 { 86 } else { 40 };
     let (host, base) = [("web-1", 20), ("web-2", 50), ("db-1", database)][(data.ticks % 3) as usize];
     let sample = json!({ "measured_at": data.now_ms, "percent": base + data.below(14) });
@@ -189,6 +192,7 @@ fn metrics(data: &mut Generator) {
 
 /// A visit takes four ticks, and many end before the checkout.
 fn activity(data: &mut Generator) {
+    // How many of the four pages each visit reaches.
     const PAGES_OF_VISITS: [u64; 7] = [4, 2, 3, 1, 2, 4, 3];
 
     let visit = data.ticks / 4;
@@ -214,6 +218,7 @@ fn fraud(data: &mut Generator) {
             data.send("fraud-holders", card, (*holder).to_owned());
         }
     }
+    // A payment every second.
     if !data.every(5) {
         return;
     }
@@ -223,6 +228,7 @@ fn fraud(data: &mut Generator) {
     let payment = json!({ "country": "CZ", "cents": cents }).to_string();
     data.send("fraud-payments", card, payment.clone());
 
+    // Once a minute, the queue gets a payment that its workers reject, which becomes a dead letter.
     if data.every(300) {
         data.send(QUEUE, UNKNOWN_CARD, payment);
     } else if cents > 10_000 {
@@ -246,6 +252,7 @@ fn iot(data: &mut Generator) {
     let reading = json!({ "celsius": tenths as f64 / 10.0, "battery_percent": 95 - 20 * index });
     data.send("iot-readings", sensor, reading.to_string());
 
+    // Once a minute, four ticks in a row update each of the four sensors.
     if data.ticks % 300 < 4 {
         data.send("iot-devices", sensor, json!({ "shop": shop, "last_seen": data.now_ms }).to_string());
     }

@@ -40,10 +40,12 @@ impl Writer {
         self.write(if with_past { PAST_MS / TICK_MS } else { 1 }).await
     }
 
+    /// Writes one tick of records every `TICK_MS`. It returns only if a write fails.
     pub(super) async fn keep_writing(&mut self) -> Failure {
         loop {
             tokio::time::sleep(Duration::from_millis(TICK_MS.unsigned_abs())).await;
 
+            // The write is pinned, so that it continues after the timeout instead of being cancelled.
             let mut writing = std::pin::pin!(self.write(1));
             let outcome = match tokio::time::timeout(SLOW_WRITE, &mut writing).await {
                 Ok(outcome) => outcome,

@@ -41,7 +41,8 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
         let start = reader.fields.rest;
         let text = start.split(['\n', '\r']).next().unwrap_or_default();
         let may_be_split = has_split_offset(text);
-        let wrong = |reason: &str| {
+        // Words an error of this row, with the probable cause if the row looks like a common mistake.
+        let row_error = |reason: &str| {
             let reason = match () {
                 () if may_be_split => SPLIT_OFFSET,
                 () if has_comment(text) || text.starts_with('#') => &format!("{reason}; {NO_COMMENTS}"),
@@ -49,14 +50,16 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
             };
             format!("line {line}: '{}': {reason}", excerpt(text))
         };
-        let mut fields = reader.record().map_err(wrong)?;
+        let mut fields = reader.record().map_err(row_error)?;
+        // Drop the empty last columns, and skip a row that has nothing else.
         while fields.pop_if(|field| field.is_empty()).is_some() {}
         if fields.is_empty() {
             continue;
         }
+        // Only the first row with content can be a header.
         match (rows.is_empty() && header.is_none()).then(|| columns_of(&fields)).flatten() {
             Some(columns) => header = Some(columns),
-            None => rows.push(Row { may_be_split, ..row(line, &fields, header.as_deref()).map_err(wrong)? }),
+            None => rows.push(Row { may_be_split, ..row(line, &fields, header.as_deref()).map_err(row_error)? }),
         }
     }
     Ok(rows)
@@ -65,14 +68,18 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
 /// If the fields are a header, the index in [`COLUMNS`] of each.
 fn columns_of(fields: &[String]) -> Option<Vec<usize>> {
     let column = |field: &String| {
+        // This also accepts names such as `Group ID` and `NEW-OFFSET`.
         let name = field.to_ascii_lowercase().replace(['-', '_'], " ");
         COLUMNS.iter().position(|known| *known == name.trim_start_matches("new ").trim_end_matches(" id"))
     };
     let columns: Vec<usize> = fields.iter().map(column).collect::<Option<_>>()?;
     let count = |column: usize| columns.iter().filter(|other| **other == column).count();
+    // The group column is optional, and each other column must appear exactly once.
     (count(0) <= 1 && (1..COLUMNS.len()).all(|column| count(column) == 1)).then_some(columns)
 }
 
+/// Parses the fields of a row. Columns are indexes into `COLUMNS`: 0 is the group, 1 the topic, 2 the partition and 3
+/// the offset.
 fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, &'static str> {
     let columns: &[usize] = match (header, fields.len()) {
         (Some(columns), count) if columns.len() == count => columns,
@@ -82,12 +89,14 @@ fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, 
         (None, _) => return Err("expected TOPIC,PARTITION,OFFSET or GROUP,TOPIC,PARTITION,OFFSET"),
     };
     let field = |column: usize| columns.iter().position(|other| *other == column).map(|index| fields[index].as_str());
+    // Three column names in a row are a header that was not recognized.
     if fields.iter().filter(|field| COLUMNS.iter().any(|name| name.eq_ignore_ascii_case(field))).count() >= 3 {
         return Err("a header must be the first row, with only the columns GROUP, TOPIC, PARTITION and OFFSET");
     }
     let partition = field(2).and_then(number).ok_or("the partition must be a whole number")?;
     let offset =
         field(3).and_then(number).ok_or("the offset must be a whole number, without separators or an exponent")?;
+    // Remove the apostrophe that `line` puts before a group that looks like a formula.
     let group = field(0).map(|group| group.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(group));
     let topic = field(1).filter(|topic| validate_topic_name(topic).is_ok());
     let topic = topic.ok_or("the topic must be a name of ASCII letters, digits, '.', '_' and '-'")?;
@@ -108,6 +117,7 @@ fn number<T: std::str::FromStr>(field: &str) -> Option<T> {
 
 /// True if the line ends in a partition and an offset that is split by commas, as in `orders,0,1,234`.
 fn has_split_offset(line: &str) -> bool {
+    // The partition follows the first comma, or the second if the line has a group.
     let mut rests = line.match_indices(',').take(2).map(|(index, _)| &line[index + 1..]);
     rests.any(|rest| {
         let (partition, offset) = rest.split_once(',').unwrap_or_default();
@@ -126,11 +136,13 @@ impl<'a> Reader<'a> {
     fn new(text: &'a str) -> Reader<'a> {
         let first = text.split(['\n', '\r']).find(|line| !line.trim().is_empty()).unwrap_or_default();
         let named = csv::named_delimiter(first).filter(|_| text.starts_with(first));
+        // A row has at least three fields, and so two delimiters.
         let used = [',', ';', '\t', '|'].into_iter().find(|delimiter| csv::count_delimiters(first, *delimiter) >= 2);
         let rest = if named.is_some() { &text[first.len()..] } else { text };
         Reader { fields: Splitter { rest, delimiter: named.or(used).unwrap_or(','), trims: true }, line: 1 }
     }
 
+    /// The next row's fields, at most four. It also advances the line number.
     fn record(&mut self) -> Result<Vec<String>, &'static str> {
         let mut fields = Vec::new();
         loop {

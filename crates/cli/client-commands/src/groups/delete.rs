@@ -32,6 +32,7 @@ impl Delete {
                     report.line(format!("{id}: deleted"));
                     groups.push(json!({ "id": id, "deleted": true }));
                 }
+                // The brokers reject the deletion of a group whose offsets a mirror copies from another cluster.
                 Err(error) if error.code() == Some(types::ErrorCode::PolicyViolation) => {
                     let message = "a mirror would copy it again: reset its offsets instead, or first run `vltava mirrors \
                                    alter MIRROR --config groups.exclude+=GROUP`";

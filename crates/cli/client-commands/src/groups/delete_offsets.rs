@@ -51,6 +51,7 @@ impl DeleteOffsets {
         Ok(report)
     }
 
+    /// Deletes the offsets with the API for the group's type, and returns the outcome of each partition.
     async fn delete(
         &self,
         admin: &Admin,
@@ -65,8 +66,10 @@ impl DeleteOffsets {
             ));
         }
         let mut topics: Vec<String> = partitions.iter().map(|key| key.topic.to_string()).collect();
+        // The partitions are sorted, so equal topics are adjacent.
         topics.dedup();
         let deleted = admin.delete_share_group_offsets(&self.group, &topics).await?;
+        // Each partition gets the outcome of its topic.
         Ok(partitions.iter().filter_map(|key| Some((key.clone(), deleted.get(&*key.topic)?.clone()))).collect())
     }
 }

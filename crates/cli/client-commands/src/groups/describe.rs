@@ -36,6 +36,7 @@ impl Describe {
             names.iter().map(|id| Subject { group: Some(id.clone()), ..Subject::default() }).collect();
 
         let groups = admin.describe_groups(names).await;
+        // The groups that keep rebalancing, by id.
         let repeating = rebalances::repeating(admin, &Vec::from_iter(groups.values().flatten())).await;
 
         for (id, outcome) in groups {
@@ -65,10 +66,12 @@ impl Describe {
             report.line("no groups");
         }
         report.set("groups", Value::Array(documents));
+        // This adds the problems that brokers have raised about these groups.
         crate::conditions::describe(admin, &mut report, &subjects).await;
         Ok(report)
     }
 
+    /// Adds a group's heading, its table, and a line for each partition whose committed offset is outside the log.
     fn add_to_report(
         &self,
         report: &mut Report,
@@ -77,8 +80,8 @@ impl Describe {
         total: &Total,
     ) {
         let epochs = match (group.epoch, group.assignment_epoch) {
-            (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
-            (Some(epoch), of) => format!(", epoch {epoch}, assignment epoch {}", dash(of)),
+            (Some(epoch), Some(assignment_epoch)) if epoch == assignment_epoch => format!(", epoch {epoch}"),
+            (Some(epoch), assignment_epoch) => format!(", epoch {epoch}, assignment epoch {}", dash(assignment_epoch)),
             (None, _) => String::new(),
         };
         report.line(format!(
@@ -144,7 +147,7 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> T
         Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG-SECONDS", "MEMBER", "HOST", "CLIENT"]);
     for (key, lag) in lags {
         let Ok(lag) = lag else { continue };
-        let member = lag.member.and_then(|place| group.members.get(place));
+        let member = lag.member.and_then(|index| group.members.get(index));
         table.row([
             key.topic.to_string(),
             key.partition.to_string(),
@@ -160,6 +163,7 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> T
     table
 }
 
+/// The table of members. "SHALL HAVE" is the target assignment, which a share group's table leaves out.
 fn members(group: &GroupDescription) -> Table {
     let columns = ["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS", "EPOCH", "SHALL HAVE"];
     // Members of classic groups have no epoch, and their target assignment equals the current one.
@@ -212,7 +216,7 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, tot
             "offset": committed.map(|committed| committed.offset), "leader_epoch": committed.and_then(|committed| committed.leader_epoch),
             "metadata": committed.map(|committed| &committed.metadata), "end": lag.end, "lag": lag.kafka_lag,
             "lag_records": lag.records(), "lag_seconds": lag.seconds(),
-            "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),
+            "member": lag.member.and_then(|index| group.members.get(index)).map(|member| &member.member_id),
         }))
     };
     let partition = |key: &TopicPartition| json!({ "topic": *key.topic, "partition": key.partition });

@@ -20,7 +20,9 @@ pub(super) struct Position {
     /// For a share group, the start offset.
     pub(super) committed: Option<CommittedOffset>,
     pub(super) end: Option<i64>,
+    /// The lag as Kafka's tools compute it. For a share group, the broker reports it.
     pub(super) kafka_lag: Option<i64>,
+    /// The lag in the records that are still in the log, and in time. `None` if it is unknown.
     lag: Option<Lag>,
     /// The offsets from the committed one to the log start, which the group can no longer read.
     pub(super) deleted: i64,
@@ -38,13 +40,14 @@ impl Position {
     }
 }
 
+/// The group's position and lag in each partition for which it has an offset or an assignment.
 pub(super) async fn positions(
     admin: &Admin,
     group: &GroupDescription,
 ) -> Result<Each<TopicPartition, Position>, AdminError> {
     let is_share = group.kind == GroupKind::Share;
     let mut positions = if is_share { of_share_group(admin, group).await? } else { of_consumers(admin, group).await? };
-    // A partition without an end offset would only be waited for again.
+    // Skip the partitions without an end offset, because the request would only wait for their leaders again.
     let reachable =
         positions.iter().filter(|(_, outcome)| outcome.as_ref().is_ok_and(|position| position.end.is_some()));
     let starts = list(admin, reachable.map(|(key, _)| key), OffsetSpec::Earliest).await;
@@ -56,14 +59,16 @@ pub(super) async fn positions(
         let committed = position.committed.as_ref().map(|committed| committed.offset);
         position.deleted = committed.map_or(0, |committed| start.saturating_sub(committed).max(0));
         let lag = Lag::new(committed, position.member.is_some(), start..end);
+        // A share group may have finished records after its start offset, so the broker's count limits the lag.
         position.lag = if is_share { lag.zip(position.kafka_lag).map(|(lag, left)| lag.at_most(left)) } else { lag };
         lags.extend(position.lag.as_mut().map(|lag| (key, lag)));
     }
-    // Without Read on a topic, its times are dashes.
+    // This fills in the time of each lag. Its error means no Read on a topic, whose times then stay unknown.
     let _ = lag::measure(admin, vec![lags], MAX_SEARCHES, Clock::system().now_ms()).await;
     Ok(positions)
 }
 
+/// The positions of a group that commits offsets. `positions` fills in `lag` and `deleted`.
 async fn of_consumers(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
     let mut positions = Each::new();
     for (key, lag) in admin.group_lag(group).await? {
@@ -80,12 +85,13 @@ async fn of_consumers(admin: &Admin, group: &GroupDescription) -> Result<Each<To
     Ok(positions)
 }
 
+/// The positions of a share group. `positions` fills in `lag` and `deleted`.
 async fn of_share_group(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
     let offsets = admin.list_share_group_offsets(&group.group_id).await?;
     let ends = list(admin, offsets.keys(), OffsetSpec::Latest).await;
     let mut positions = Each::new();
-    for (key, started) in offsets {
-        let position = started.map(|share| Position {
+    for (key, outcome) in offsets {
+        let position = outcome.map(|share| Position {
             committed: share.start_offset.map(CommittedOffset::new),
             end: offset(&ends, &key),
             kafka_lag: share.lag,
@@ -132,9 +138,11 @@ impl Total {
             total.records = total.records.saturating_add(position.records().unwrap_or(0));
             total.seconds = total.seconds.max(position.seconds());
             total.kafka_lag = total.kafka_lag.saturating_add(position.kafka_lag.unwrap_or(0).max(0));
+            // Kafka's lag needs a committed offset, so its sum misses a partition that has records to read but no such
+            // offset.
             total.is_kafka_lag_partial |= position.kafka_lag.is_none() && position.records() > Some(0);
         }
-        // The partitions without lag say nothing about those whose time is unknown.
+        // A time of 0 comes from the partitions without lag, and says nothing about those whose time is unknown.
         let lacks_a_time =
             positions.values().flatten().any(|position| position.records() > Some(0) && position.seconds().is_none());
         total.seconds = total.seconds.filter(|seconds| *seconds > 0 || !lacks_a_time);
@@ -145,15 +153,17 @@ impl Total {
     }
 
     /// A member may have left before its first commit in a partition, or the partition may be new.
+    /// So this adds every partition of the group's topics whose lag is unknown to `unknown`, unless it is known to be
+    /// empty.
     async fn add_unknown(&mut self, admin: &Admin, positions: &Each<TopicPartition, Position>) {
         let topics: BTreeSet<String> = positions.keys().map(|key| key.topic.to_string()).collect();
-        let mut others: BTreeSet<TopicPartition> = positions.keys().cloned().collect();
+        let mut without_lag: BTreeSet<TopicPartition> = positions.keys().cloned().collect();
         for topic in admin.describe_topics(topics).await.into_values().flatten() {
-            others.extend(
+            without_lag.extend(
                 topic.partitions.iter().map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition)),
             );
         }
-        others.retain(|key| {
+        without_lag.retain(|key| {
             !positions.get(key).is_some_and(|outcome| outcome.as_ref().is_ok_and(|position| position.lag.is_some()))
         });
 
@@ -162,9 +172,9 @@ impl Total {
                 .get(key)
                 .is_none_or(|position| position.as_ref().is_ok_and(|position| position.committed.is_none()))
         };
-        let uncommitted = |spec| list(admin, others.iter().filter(is_uncommitted), spec);
+        let uncommitted = |spec| list(admin, without_lag.iter().filter(is_uncommitted), spec);
         let (starts, ends) = tokio::join!(uncommitted(OffsetSpec::Earliest), uncommitted(OffsetSpec::Latest));
-        for key in others {
+        for key in without_lag {
             let offsets = offset(&starts, &key).zip(offset(&ends, &key)).map(|(start, end)| end - start);
             self.uncommitted = self.uncommitted.saturating_add(offsets.unwrap_or(0));
             if offsets != Some(0) {
@@ -177,6 +187,7 @@ impl Total {
         !self.unknown.is_empty()
     }
 
+    /// The line that explains a partial lag. `None` if the lag is complete.
     pub(super) fn note(&self) -> Option<String> {
         self.unknown.first()?;
         let note = format!("the lag is partial: it is not known for {}", health::finding::some_of(&self.unknown));

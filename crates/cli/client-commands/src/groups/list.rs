@@ -81,10 +81,12 @@ impl List {
             protocol_types: Vec::new(),
         };
         let listed = admin.list_groups(&filter).await?;
+        // These two print a note if the list may be incomplete, because a coordinator is down or ACLs hide groups.
         activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
         crate::hidden::note(admin, security::ResourceType::Group).await;
 
         let mut report = Report::new();
+        // `None` if the columns with the members and the lag are not wanted.
         let timeout = self.detail.timeout(admin, as_json);
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];
         let mut progress = BTreeMap::new();
@@ -93,7 +95,7 @@ impl List {
             let ids = listed.found.iter().map(|group| group.group_id.clone()).collect();
             progress = read_progress(&admin.within(timeout), ids).await;
 
-            // A dash also stands for a group without offsets.
+            // A dash also stands for a group without offsets, so the groups that could not be read are reported.
             let unread = listed.found.len() - progress.values().filter(|progress| progress.is_read).count();
             if unread > 0 {
                 let message = "the lag could not be read; `vltava groups describe GROUP` shows why";
@@ -113,6 +115,7 @@ impl List {
             if timeout.is_some() {
                 let Progress { members, lag, repeats, .. } = progress.remove(&group.group_id).unwrap_or_default();
                 if repeats.is_some() {
+                    // Cell 3 is the state.
                     cells[3] += " (keeps rebalancing)";
                 }
                 document["keeps_rebalancing"] = repeats.map(|repeat| repeat.to_json()).into();
@@ -145,6 +148,7 @@ impl List {
 struct Progress {
     members: Option<usize>,
     lag: Option<Total>,
+    /// Set if the group keeps rebalancing.
     repeats: Option<Repeats>,
     /// The brokers have responded, if only with a denial.
     is_read: bool,
@@ -154,9 +158,9 @@ struct Progress {
 async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Progress> {
     let mut all = BTreeMap::new();
     let mut described = Vec::new();
-    for some in ids.chunks(DESCRIBED_AT_ONCE) {
+    for chunk in ids.chunks(DESCRIBED_AT_ONCE) {
         let before = all.len();
-        for (id, result) in admin.describe_groups(some.to_vec()).await {
+        for (id, result) in admin.describe_groups(chunk.to_vec()).await {
             match result {
                 Ok(group) => {
                     all.insert(id, Progress { members: Some(group.members.len()), ..Progress::default() });
@@ -168,6 +172,7 @@ async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Prog
                 Err(_) => {}
             }
         }
+        // No group of this chunk got a result, so stop instead of waiting for a timeout in each further chunk.
         if all.len() == before {
             break;
         }

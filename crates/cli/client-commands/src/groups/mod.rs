@@ -42,6 +42,7 @@ impl Groups {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Groups { mut connect, verb } = self;
+        // A destructive command prints which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Delete(_) | Verb::ResetOffsets(_) | Verb::DeleteOffsets(_));
         match verb {
             Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
@@ -60,6 +61,7 @@ async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> R
         return Ok(names.to_vec());
     }
     let listed = admin.list_groups(&GroupFilter::default()).await?;
+    // These two print a note if the list may be incomplete, because a coordinator is down or ACLs hide groups.
     activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
     crate::hidden::note(admin, security::ResourceType::Group).await;
     for (node, error) in listed.failed.iter() {
@@ -70,6 +72,7 @@ async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> R
 
 /// True if the group exists and is a share group.
 async fn is_share_group(admin: &Admin, group: &str) -> Result<bool, AdminError> {
+    // A timeout leaves the type unknown. Any other error counts as "not a share group".
     match admin.describe_share_groups(&[group.to_owned()]).await.remove(group) {
         Some(Err(error @ AdminError::TimedOut { .. })) => Err(error),
         described => Ok(matches!(described, Some(Ok(_)))),
@@ -82,9 +85,9 @@ pub async fn partitions_of(
     topics: &[(String, Option<Vec<i32>>)],
     fail: &mut dyn FnMut(String, AdminError),
 ) -> Vec<TopicPartition> {
-    let whole = topics.iter().filter(|(_, partitions)| partitions.is_none()).map(|(topic, _)| topic.as_str());
+    let whole_topics = topics.iter().filter(|(_, partitions)| partitions.is_none()).map(|(topic, _)| topic.as_str());
     let mut found = Vec::new();
-    for (topic, outcome) in admin.describe_topics(whole).await {
+    for (topic, outcome) in admin.describe_topics(whole_topics).await {
         match outcome {
             Ok(described) => {
                 let numbers = described.partitions.iter().map(|partition| partition.partition);

@@ -53,6 +53,8 @@ impl OffsetsFile {
 
     /// Warns of the rows that have no effect on these groups. Fails if the file has rows and none is used.
     pub fn check_use(&self, groups: &[String]) -> Result<(), Failure> {
+        // The reason for each unused row, by its line. First come the rows that a later one for the same partition
+        // overrides.
         let mut unused: BTreeMap<usize, String> = BTreeMap::new();
         for group in groups {
             let mut last: BTreeMap<&TopicPartition, &Row> = BTreeMap::new();
@@ -63,6 +65,7 @@ impl OffsetsFile {
             }
         }
 
+        // Then come the rows for other groups. A row without a group applies to every selected group.
         let groups: BTreeSet<&String> = groups.iter().collect();
         let mut is_used = self.rows.is_empty();
         for (group, rows) in &self.rows {
@@ -72,6 +75,7 @@ impl OffsetsFile {
             };
             let reason = format!("it is for the group '{}'", terminal::visible(&excerpt(group)));
             for row in rows {
+                // A thousands separator in the offset adds a field, so that the row's topic is taken for a group.
                 unused.insert(row.line, if row.may_be_split { csv::SPLIT_OFFSET.to_owned() } else { reason.clone() });
             }
         }

@@ -81,10 +81,13 @@ impl Redrive {
     }
 }
 
+/// Runs the redrive, which sends the records of a share group's dead letters back to their original partitions.
 async fn send(connect: &Connect, options: &Options) -> Result<Outcome, Failure> {
     let mut settings = connect.settings(&[])?;
+    // Whatever the user's settings say, a redrive writes with `acks=all` and without transactions.
     set(&mut settings.pairs, "acks", "all");
     set(&mut settings.pairs, "transactional.id", "");
+    // Raise the producer's size limits, so that the topic's own limit decides whether a record fits.
     for key in ["max.request.size", "buffer.memory"] {
         default(&mut settings.pairs, key, &MAX_RECORD_BYTES.to_string());
     }
@@ -112,12 +115,14 @@ fn text(error: &Error) -> String {
     })
 }
 
+/// The report of a run. Each of `outcome.stops` is a partition of the dead letter topic in which the run could not
+/// continue.
 fn summarize(outcome: Outcome, is_executed: bool) -> Report {
     let mut report = Report::new();
     for Stop { partition, offset, error } in outcome.stops {
         let mut message = failure(&error).to_string();
         if let Some(offset) = offset.filter(|_| error.is_denial()) {
-            // Skipping would drop a job that can be sent after the grant.
+            // `--skip` is not suggested, because skipping would drop a job that can be sent after the grant.
             message = format!("stopped at offset {offset}: {message}");
         } else if let Some(offset) = offset {
             let all = if error.is_missing() { ", and --skip-missing without all that cannot be restored" } else { "" };

@@ -130,6 +130,7 @@ impl ResetOffsets {
         match &self.group {
             Some(group) => {
                 file.map_or(Ok(()), |file| file.check_use(std::slice::from_ref(group)))?;
+                // This must be read before the reset, which would create the group.
                 let is_new = is_unknown(admin, group).await;
                 rows = self.reset(admin, group, file, &mut report).await?;
                 self.note_new_group(&mut report, group, is_new && !rows.is_empty());
@@ -151,6 +152,7 @@ impl ResetOffsets {
             }
         }
 
+        // `no_record` means that no record is as recent as the target time.
         let at_end = rows.iter().filter(|row| row.planned.no_record).count();
         if let Some(time_ms) = time_ms.filter(|_| at_end > 0) {
             terminal::warn(&format!(
@@ -178,6 +180,8 @@ impl ResetOffsets {
         Ok(Some(time_ms))
     }
 
+    /// Plans the new offsets of one group, and sets them with `--execute`. Returns the partitions that succeeded, and
+    /// adds the others to the report.
     async fn reset(
         &self,
         admin: &Admin,
@@ -193,7 +197,7 @@ impl ResetOffsets {
         };
         let offsets = planned.iter().filter_map(|(key, outcome)| Some((key.clone(), outcome.as_ref().ok()?.offset)));
         let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
-        let mut set = match self.execute && !offsets.is_empty() {
+        let mut outcomes = match self.execute && !offsets.is_empty() {
             true if is_share => admin.alter_share_group_offsets(group, &offsets).await?,
             true => admin.alter_group_offsets(group, committed(offsets)).await?,
             false => BTreeMap::new(),
@@ -203,7 +207,8 @@ impl ResetOffsets {
         let mut rows = Vec::new();
         for (key, outcome) in planned {
             let current = current.get(&key).copied();
-            match outcome.and_then(|planned| set.remove(&key).unwrap_or(Ok(())).map(|()| planned)) {
+            // A preview has no outcomes, so each planned partition counts as a success.
+            match outcome.and_then(|planned| outcomes.remove(&key).unwrap_or(Ok(())).map(|()| planned)) {
                 Ok(planned) => rows.push(Row { group: group.to_owned(), key, planned, current }),
                 Err(error) => report.fail("offset of", key, &error),
             }
@@ -230,6 +235,7 @@ impl ResetOffsets {
                 report.data(terminal::name(&line(row)));
             }
         } else {
+            // After failures, "no offsets to reset" would mislead.
             if !rows.is_empty() || !report.has_failures() {
                 report.table(&self.table(rows), "no offsets to reset");
             }
@@ -263,17 +269,20 @@ impl ResetOffsets {
         const COLUMNS: [&str; 6] = ["GROUP", "TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR", "CURRENT OFFSET"];
         // A group that was named need not be named again.
         let first = usize::from(!self.all_groups);
+        // Only a preview has the current offset. "ASKED FOR" is the requested offset, if it was out of range and was
+        // clamped.
         let end = COLUMNS.len() - usize::from(self.execute);
 
         let mut table = Table::new(&COLUMNS[first..end]);
         for Row { group, key, planned, current } in rows {
-            let place = [group.clone(), key.topic.to_string(), key.partition.to_string()];
-            let cells = place.into_iter().chain([planned.offset.to_string(), dash(planned.wanted), dash(*current)]);
+            let names = [group.clone(), key.topic.to_string(), key.partition.to_string()];
+            let cells = names.into_iter().chain([planned.offset.to_string(), dash(planned.wanted), dash(*current)]);
             table.row(cells.take(end).skip(first));
         }
         table
     }
 
+    /// The partitions to reset, each with its target: from the file, or from the flags.
     async fn targets(
         &self,
         admin: &Admin,
@@ -291,6 +300,7 @@ impl ResetOffsets {
         let partitions = if self.scope.all_topics && is_share {
             admin.list_share_group_offsets(group).await?.into_keys().collect()
         } else if self.scope.all_topics {
+            // `None` lists the offsets of all partitions.
             admin.list_group_offsets(group, None).await?.into_keys().collect()
         } else if self.scope.topics.is_empty() {
             return Err(Failure::usage("no partitions were selected: use --topic, --all-topics or --from-file"));

@@ -95,8 +95,10 @@ fn rate(text: &str) -> Result<Rate, String> {
 impl Apply {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        // A destructive command prints which cluster the current profile has chosen.
         self.connect.is_destructive = !self.dry_run;
         let request = self.request()?;
+        // `VLTAVA_CONNECT_URL` applies only if the input has connectors.
         self.worker.is_needed = request.documents.iter().any(|document| document.id.kind == manifests::Kind::Connector);
         block_on(async {
             let mut cluster = super::open(&self.connect, &self.worker)?;
@@ -105,9 +107,12 @@ impl Apply {
         })
     }
 
+    /// Reads the files, and builds the request for the planner. A document is one resource in them, and its object is
+    /// the topic, user or connector that it describes.
     fn request(&self) -> Result<Request, Failure> {
         let input = Input::new(self.dry_run);
         let loaded = files::load(input, &self.file, &self.labels, self.owner.is_some(), self.allow_empty)?;
+        // `skipped` are resources of other kinds, and `deselected` are documents whose label names another cluster.
         for (origin, resource) in &loaded.skipped {
             terminal::note(&visible(&format!("{origin}: skipped {resource}")));
         }
@@ -124,6 +129,8 @@ impl Apply {
             let cause = "the input has no KafkaTopic, KafkaUser or KafkaConnector";
             return Err(Failure::new(format!("{cause}, so nothing was changed{remedy}")));
         }
+        // `Unnamed` removes the owner's objects that no document names, except those of deselected documents. This
+        // command issues no certificates to TLS users.
         Ok(Request {
             documents: loaded.documents,
             owner: self.owner.clone(),
@@ -140,8 +147,11 @@ impl Apply {
         })
     }
 
+    /// Plans, shows, confirms and executes. It plans again, up to `MAX_ATTEMPTS` times in all, while the plan is
+    /// outdated.
     async fn apply(&self, cluster: &mut Cluster, request: Request) -> Result<ExitCode, Failure> {
         let mut attempt = 0;
+        // Whether an earlier attempt may have changed something.
         let mut has_started = false;
         let mut confirmed = Vec::new();
         loop {
@@ -164,6 +174,7 @@ impl Apply {
 
             self.confirm(&plan, &mut confirmed, has_started)?;
             has_started = true;
+            // The failure of a step is recorded in the plan, as that step's problem.
             cluster.execute(&mut plan, OnFailure::Stop, &Screen).await;
             terminal::end_progress();
             if may_retry && is_outdated(&plan) {
@@ -179,6 +190,8 @@ impl Apply {
     }
 
     /// Asks a person about the marked differences. A later plan of the run asks only if it has further ones.
+    /// A difference is marked with `!` if it is risky, as when it deletes records. `confirmed` has those that were
+    /// accepted.
     fn confirm(&self, plan: &Plan, confirmed: &mut Vec<String>, has_started: bool) -> Result<(), Failure> {
         let mut marked = Vec::new();
         for (id, step) in &plan.steps {
@@ -189,7 +202,7 @@ impl Apply {
             return Ok(());
         }
 
-        // JSON is printed only at the end.
+        // JSON is printed only at the end, so the user has not seen the plan yet.
         if self.connect.json {
             question::show(&marked);
         }
@@ -202,18 +215,20 @@ impl Apply {
         Ok(())
     }
 
+    /// Plans from a new snapshot of the cluster, and lets the brokers and the Connect worker validate the steps.
     async fn validated_plan(&self, cluster: &mut Cluster, request: &Request) -> Result<Plan, Failure> {
         terminal::progress("reading the cluster");
         let snapshot = cluster.snapshot(request).await;
         terminal::end_progress();
         let mut plan = plan(request, &snapshot.map_err(|problem| Failure::new(visible(&problem.message)))?);
 
+        // Remember which steps had no problem, to tell the validation's denials from the planner's own problems.
         let valid: Vec<bool> = plan.steps.values().map(|step| step.problem.is_none()).collect();
         terminal::progress("validating the plan");
         cluster.validate(&mut plan).await;
         terminal::end_progress();
 
-        // A dry run for a pull request often has a principal that may only read.
+        // A dry run for a pull request often has a principal that may only read, so a denial becomes a note.
         for (step, _) in plan.steps.values_mut().zip(valid).filter(|(_, was_valid)| self.dry_run && *was_valid) {
             if step.problem.take_if(|problem| problem.is_denial()).is_some() {
                 step.notes

@@ -56,6 +56,7 @@ impl Export {
         for omitted in export.omitted {
             terminal::warn(&visible(&format!("the format cannot express {omitted}")));
         }
+        // These messages name what the caller's ACLs have kept out of the export.
         for denied in export.denied {
             terminal::warn(&visible(&denied));
         }

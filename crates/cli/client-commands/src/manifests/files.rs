@@ -18,6 +18,7 @@ const MAX_PROBLEMS: usize = 50;
 
 /// Reads the documents that the labels select. Unless `allows_empty`, a path without a file is an error, and so is an
 /// owner's file without any text.
+/// With an owner, a missing document removes its object, which is why empty input is suspect.
 pub(super) fn load(
     mut input: Input,
     paths: &[PathBuf],
@@ -49,10 +50,13 @@ pub(super) fn load(
 
     // The labels of the topics and users, and those of the connectors.
     let found = RefCell::new([BTreeSet::new(), BTreeSet::new()]);
+    // A document is selected if it has no label, if no flag chooses one, or if both agree. The closure also collects
+    // the labels.
     let is_selected = |document: &Document| {
         found.borrow_mut()[usize::from(document.id.kind == Kind::Connector)].extend(document.cluster.clone());
         document.cluster.as_ref().zip(labels.of(document)).is_none_or(|(own, wanted)| own == wanted)
     };
+    // `pairs::ask` reads the environment variable or the file to which a password in a Secret refers.
     let loaded = input.finish(&is_selected, &pairs::ask).map_err(|problems| {
         let mut messages: Vec<String> =
             problems.iter().take(MAX_PROBLEMS).map(|problem| visible(&problem.to_string())).collect();
@@ -73,8 +77,8 @@ pub(super) fn load(
 
 /// Documents for several clusters need a choice, and a misspelt choice must not select nothing.
 fn check_labels(found: &BTreeSet<String>, wanted: Option<&String>, flag: &str) -> Result<(), Failure> {
-    let is_clear = wanted.map_or(found.len() <= 1, |wanted| found.is_empty() || found.contains(wanted));
-    if is_clear {
+    let is_unambiguous = wanted.map_or(found.len() <= 1, |wanted| found.is_empty() || found.contains(wanted));
+    if is_unambiguous {
         return Ok(());
     }
     let names = visible(&found.iter().cloned().collect::<Vec<_>>().join(", "));
@@ -90,6 +94,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
         return Ok(*has_file);
     }
     let mut has_file = path.as_os_str() == "-" || !path.is_dir();
+    // A directory counts as empty while it is being read, which ends a loop of links.
     seen.insert(target.clone(), has_file);
     if has_file {
         files.push(path.to_owned());
@@ -102,6 +107,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
     for entry in path.read_dir().map_err(|error| unreadable(path, error))? {
         entries.insert(entry.map_err(|error| unreadable(path, error))?.path());
     }
+    // Hidden entries, such as `.git`, are skipped. The set keeps the others in a stable order.
     for entry in
         entries.iter().filter(|entry| !entry.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")))
     {
@@ -118,14 +124,17 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
 /// The file's name in messages, and its content.
 fn read(file: &Path) -> Result<(String, Vec<u8>), Failure> {
     if file.as_os_str() != "-" {
+        // A JSON file may have comments, which are removed before it is parsed.
         let bytes = match file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) {
             true => input::parsed(file, |bytes| Ok(input::without_comments(&input::document(bytes)?).into_bytes()))?,
             false => input::bytes(file, MAX_DATA_BYTES)?,
         };
         return Ok((file.display().to_string(), bytes));
     }
+    // If standard input is a terminal, this says that the command waits for the keyboard.
     input::note_if_typed();
     let mut bytes = Vec::new();
+    // One byte more than the limit shows whether the input exceeds it.
     io::stdin().take(MAX_DATA_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > MAX_DATA_BYTES {
         return Err(Failure::new("standard input is larger than 64 MiB; use a directory with several files"));

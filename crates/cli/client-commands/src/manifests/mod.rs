@@ -29,6 +29,7 @@ pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure
     Ok(cluster)
 }
 
+/// The same without a Connect worker.
 fn open_cluster(connect: &Connect) -> Result<Cluster, Failure> {
     open_with(connect, &connect.settings(&[])?)
 }
@@ -41,13 +42,16 @@ fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure>
         return Err(Failure::usage("this command needs a broker: use --bootstrap-server, not --bootstrap-controller"));
     }
 
+    // The client records each read that fails, so that a report can name what it lacks.
     let admin = settings.admin(config.client.clone())?.recording(&Unknowns::default());
     let mut cluster = Cluster::new(admin, config.client);
     cluster.explain = explain;
+    // Apache Kafka does not report the caller's principal, so it is derived from these settings.
     cluster.client_settings = settings.pairs.clone();
     Ok(cluster)
 }
 
+/// Validates an owner: the name that is recorded for the objects which one set of files manages.
 fn owner(text: &str) -> Result<String, String> {
     let is_valid = text.chars().all(|char| char.is_ascii_alphanumeric() || "._-/:".contains(char));
     match is_valid && (1..=MAX_OWNER_BYTES).contains(&text.len()) {

@@ -91,6 +91,7 @@ impl Owners {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Owners { mut connect, verb } = self;
+        // A destructive command prints which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Transfer(_));
         let report = block_on(async {
             let mut cluster = super::open_cluster(&connect)?;
@@ -111,6 +112,8 @@ impl List {
     async fn run(self, cluster: &mut Cluster) -> Result<Report, Failure> {
         let mut table = Table::new(&["OWNER", "KIND", "NAME", "DOCUMENT"]);
         let mut objects = Vec::new();
+        // A claim records an object's owner, and whether that owner still had a document (a resource in its files) for
+        // it.
         for (id, claim) in cluster.claims().await.map_err(failure)? {
             let is_selected = self.owners.is_empty() || self.owners.contains(&claim.owner);
             let is_orphaned = claim.is_orphaned();
@@ -119,6 +122,8 @@ impl List {
             }
             let kind = id.kind.name();
             let is_pending = matches!(claim.presence, Presence::Deleted(_));
+            // A reservation keeps the name of a removed user from being used again. `Deleted` means that the operator
+            // has seen the resource's deletion.
             let document = match claim.presence {
                 _ if claim.is_reservation() => "gone, name reserved",
                 Presence::Declared => "present",
@@ -140,6 +145,7 @@ impl List {
 }
 
 impl Objects {
+    /// The objects that the flags name. A user's id is its principal, so `--user` gets the prefix `User:`.
     fn named(&self) -> Vec<ObjectId> {
         let mut ids = Vec::new();
         for (kind, names) in
@@ -175,6 +181,7 @@ impl Transfer {
             terminal::warn(&visible(&format!("{id} has no owner, and may not exist; check `vltava connect list`")));
         }
 
+        // Only users and connectors need a confirmation, because an owner deletes topics only with `--delete-topics`.
         let removable = ids.iter().filter(|id| id.kind != Kind::Topic).count();
         if removable > 0 {
             terminal::note(&format!("once {to} has applied a user or a connector, deleting its document removes it"));
@@ -182,8 +189,11 @@ impl Transfer {
                 question::confirm(&format!("Transfer {}?", counted(ids.len(), "object")), "nothing was changed")?;
             }
         }
+
         let transfer = if self.force_adoption { manifests::Transfer::Forced } else { manifests::Transfer::Checked };
-        cluster.transfer(&ids, to, self.objects.from.is_none(), transfer).await.map_err(failure)?;
+        // Topics that are named must exist, and their current ids are recorded. With `--from`, the recorded ids stay.
+        let records_ids = self.objects.from.is_none();
+        cluster.transfer(&ids, to, records_ids, transfer).await.map_err(failure)?;
 
         let mut report = Report::new();
         let mut objects = Vec::new();

@@ -26,6 +26,8 @@ pub(super) enum Outcome {
 }
 
 /// Prints the text at once, so that the log of a killed run has it. The JSON stays in the returned report.
+/// A step is what the plan does to one object. Steps without a difference or a remark are left out, and `end` prints
+/// those with a problem.
 pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Report, Failure> {
     let usage = usage(admin, plan).await;
     let mut text = Report::new();
@@ -35,6 +37,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
         .iter()
         .filter(|(_, step)| is_valid_or_only_risky(step) && (step.differs() || !step.remarks().is_empty()))
     {
+        // For a topic with a risky change, this says whether it is in use.
         let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|topic| topic.verdict(usage.now_ms));
         match as_json {
             true => objects.push(object(id, step, used)),
@@ -47,6 +50,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
         report.set("objects", objects);
         report.set("notes", usage.notes);
     } else {
+        // `false` prints text instead of JSON.
         text.print(false)?;
         for note in usage.notes.iter() {
             terminal::note(&visible(note));
@@ -60,6 +64,7 @@ fn is_valid_or_only_risky(step: &Step) -> bool {
     step.problem.is_none() || step.is_rejected_as_risky
 }
 
+/// Whether the step changes a topic in a way that is marked with `!`. Only topics have writers and readers to show.
 fn is_risky(id: &ObjectId, step: &Step) -> bool {
     id.kind == Kind::Topic && step.is_risky()
 }
@@ -87,6 +92,7 @@ fn sign_and_verb(action: Action) -> (char, &'static str) {
     }
 }
 
+/// Adds a step as a diff. `used` says whether its topic is in use.
 fn add_step(text: &mut Report, id: &ObjectId, step: &Step, used: Option<String>) {
     text.line(format!("{} {id}", sign_and_verb(step.action).0));
     for line in step.lines() {
@@ -134,8 +140,8 @@ fn errors(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     for alike in failed.chunk_by(|a, b| a.1.message == b.1.message) {
         for (id, problem) in alike.iter().take(MAX_NAMED) {
-            let place = if problem.origin.file.is_empty() { String::new() } else { format!("{}: ", problem.origin) };
-            lines.push(visible(&format!("{place}{id}: {}", problem.message)));
+            let location = if problem.origin.file.is_empty() { String::new() } else { format!("{}: ", problem.origin) };
+            lines.push(visible(&format!("{location}{id}: {}", problem.message)));
         }
         if alike.len() > MAX_NAMED {
             lines.push(format!("and the same for {}", counted(alike.len() - MAX_NAMED, "more object")));
@@ -144,10 +150,12 @@ fn errors(plan: &Plan) -> Vec<String> {
     lines
 }
 
+/// The last line of a run, with the number of objects for each action.
 fn summary(plan: &Plan, is_applied: bool) -> String {
     let count = |action| plan.steps.values().filter(|step| step.action == action).count();
     let [created, changed, removed, kept] = [Action::Create, Action::Change, Action::Remove, Action::Keep].map(count);
     let is_equal = kept == plan.steps.len();
+    // These objects are deliberately not made equal to their documents, so they do not count as unchanged.
     let left_alone =
         plan.steps.values().filter(|step| step.action == Action::Keep && step.left_alone.is_some()).count();
     let kept = kept - left_alone;
@@ -160,6 +168,7 @@ fn summary(plan: &Plan, is_applied: bool) -> String {
     if left_alone > 0 {
         text += &format!("; {left_alone} left alone");
     }
+    // These steps are for topics that a mirror still copies from another cluster. Its switch makes them writable here.
     let later = plan.steps.values().filter(|step| step.is_rejected_later).count();
     if later > 0 {
         text += &format!(", of which {later} will be rejected after the mirror's switch");

@@ -36,9 +36,12 @@ impl ConnectFlags {
     /// For a command that needs a worker. It has the defaults of `vltava connect`.
     #[cfg(feature = "sql")]
     pub(crate) fn client_or_default(&self, settings: &Settings) -> Result<ConnectClient, Failure> {
-        self.client_at(settings, self.url(settings, true)?.as_deref().unwrap_or("http://localhost:8083"))
+        let uses_variable = true;
+        self.client_at(settings, self.url(settings, uses_variable)?.as_deref().unwrap_or("http://localhost:8083"))
     }
 
+    /// The worker's URL: from the flag, else from `VLTAVA_CONNECT_URL` if `uses_variable`, else from the profile's
+    /// settings.
     fn url(&self, settings: &Settings, uses_variable: bool) -> Result<Option<String>, Failure> {
         if self.connect_url.is_some() {
             return Ok(self.connect_url.clone());
@@ -54,11 +57,13 @@ impl ConnectFlags {
         }
     }
 
+    /// A client of the worker at this URL, with the TLS settings and the credential that apply to it.
     fn client_at(&self, settings: &Settings, url: &str) -> Result<ConnectClient, Failure> {
         let Access { tls, credential } = self.login.access(settings, CONNECT_URL_KEY, &[url])?;
         let client = match credential {
             Some(HttpCredential::Password { user, password }) => ConnectClient::new(url, tls, Some((user, password))),
             Some(HttpCredential::Token(token)) => {
+                // The third argument is a login for Basic authentication, which a token replaces.
                 ConnectClient::new(url, tls, None).map(|client| client.with_token(&token))
             }
             None => ConnectClient::new(url, tls, None),

@@ -44,6 +44,7 @@ pub(super) struct Configure {
 }
 
 impl Configure {
+    /// Creates or alters a mirror. `action` is the request's verb, and `done` is its past tense for the report.
     pub(super) async fn run(self, admin: &Admin, action: &str, done: &str) -> Result<Report, Failure> {
         let mut pairs = self.source.as_deref().map(source::read).transpose()?.unwrap_or_default();
         let flags = [
@@ -58,6 +59,7 @@ impl Configure {
                 "{key} is longer than 32 KiB; a trust store needs only the source's CA"
             )));
         }
+
         let settings = pairs.into_iter().map(|(name, value)| Setting {
             name: name.into(),
             value: value.into(),
@@ -68,9 +70,12 @@ impl Configure {
         let request = MirrorRequest { settings: settings.collect(), dry_run, truncate, ..self.mirror.request(action) };
         let response = health::mirrors::request(admin, &request).await?;
         let mut report = self.mirror.report(&response);
+        // Blockers are the reasons why the broker did not act. The report already has them as errors.
         let Some(mirror) = response.mirrors.first().filter(|_| response.blockers.is_empty()) else { return Ok(report) };
+
         let mut table = Table::new(&["TOPIC", "PARTITIONS", "ACTION"]);
         for topic in &mirror.topics {
+            // `Rewinding` means that the topic exists here, and is truncated to the records that the source has too.
             let action = match topic.truncated_records {
                 _ if State::named(&topic.state) != State::Rewinding => "create".to_owned(),
                 0 => "continue the existing topic".to_owned(),
@@ -118,7 +123,9 @@ impl Rejoin {
         };
         let response = health::mirrors::request(admin, &request).await?;
         let mut report = self.mirror.report(&response);
+        // Blockers are the reasons why the broker did not act. The report already has them as errors.
         let Some(mirror) = response.mirrors.first().filter(|_| response.blockers.is_empty()) else { return Ok(report) };
+
         let mut table = Table::new(&["TOPIC", "PARTITIONS", "REMOVED-RECORDS"]);
         for topic in &mirror.topics {
             table.row([

@@ -27,6 +27,7 @@ pub(super) struct Describe {
     partitions: bool,
 }
 
+/// A response has a negative number for a value that is unknown.
 pub(super) fn known(number: i64) -> Option<i64> {
     Some(number).filter(|number| *number >= 0)
 }
@@ -81,7 +82,8 @@ impl Describe {
         let mut report = self.mirror.report(&response);
         let subject = Subject { mirror: Some(self.mirror.name.clone()), ..Subject::default() };
         let conditions = health::conditions::read(admin, &subject).await;
-        // The others are too recent for a condition, or come from an earlier version.
+        // A condition is a problem that a broker has raised, and is printed at the end. Errors that none of them covers
+        // are printed here: they are too recent for a condition, or come from an earlier version.
         let is_raised = |text: &str| conditions.iter().any(|condition| text.contains(&condition.cause));
 
         for mirror in &response.mirrors {
@@ -91,6 +93,7 @@ impl Describe {
             }
             report.line("");
             report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
+            // A negative age is unknown, and a stopped mirror copies no offsets any more.
             if mirror.sync_age_ms >= 0 && State::named(&mirror.state) != State::Stopped {
                 let groups = counted(mirror.group_count, "group");
                 let age = seconds(mirror.sync_age_ms);
@@ -98,6 +101,7 @@ impl Describe {
             }
             report_skipped(mirror, &mut report);
 
+            // Print each error once, with its topics, and then the mirror's problems that no error repeats.
             let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for topic in mirror.topics.iter().filter(|topic| !topic.error.is_empty() && !is_raised(&topic.error)) {
                 by_error.entry(&topic.error).or_default().push(&topic.name);
@@ -135,12 +139,13 @@ fn partitions(mirror: &Mirror) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "STATE", "COPIED-END", "SOURCE-END"]);
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let [own, source] = [partition.end_offset, partition.source_end_offset].map(|offset| dash(known(offset)));
+            let [copied, source] =
+                [partition.end_offset, partition.source_end_offset].map(|offset| dash(known(offset)));
             table.row([
                 topic.name.to_string(),
                 partition.partition_index.to_string(),
                 topic.state.to_string(),
-                own,
+                copied,
                 source,
             ]);
         }

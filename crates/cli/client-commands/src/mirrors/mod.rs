@@ -100,6 +100,7 @@ impl Mirrors {
         connect.run(async |admin: Admin| {
             // An unreachable cluster is reported within the usual timeout.
             admin.nodes().await?;
+            // Unless the user has set a timeout, the mirror's own requests get the longer one.
             let admin = if connect.timeout_ms.is_none() { admin.within(TIMEOUT) } else { admin };
             match verb {
                 Verb::Create(verb) => verb.run(&admin, "create", "created").await,
@@ -123,6 +124,7 @@ impl Named {
         MirrorRequest { action: action.into(), name: self.name.as_str().into(), ..Default::default() }
     }
 
+    /// Sends an action that has no options. Its name plus `d` must be its past tense, as with `pause`.
     async fn run(self, admin: &Admin, action: &str) -> Result<Report, Failure> {
         let mut report = self.report(&health::mirrors::request(admin, &self.request(action)).await?);
         report.line(format!("mirror {}: {action}d", self.name));
@@ -130,6 +132,7 @@ impl Named {
     }
 
     /// Starts a report: the response's notes are warnings, and its blockers are errors.
+    /// A blocker is a reason why the broker did not carry out the request.
     fn report(&self, response: &MirrorResponse) -> Report {
         let mut report = Report::new();
         for note in response.notes.iter() {

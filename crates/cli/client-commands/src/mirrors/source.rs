@@ -15,6 +15,7 @@ const TRUST_STORE: &str = "ssl.truststore.location";
 const KEY_STORE: &str = "ssl.keystore.location";
 const KEY_PASSWORD: &str = "ssl.key.password";
 
+/// The source's properties with Java's key names, resolved variables, and PEM text in place of the paths of stores.
 pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
     let mut pairs = vltava_client::config::with_java_names(pairs::resolved(pairs::properties(file)?)?);
     // An application's file may also name the HTTP services, which a mirror does not call.
@@ -22,6 +23,8 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
     if value(&pairs, "bootstrap.servers").is_none() {
         return Err(Failure::usage(format!("{} does not set the source's bootstrap.servers", file.display())));
     }
+
+    // Certificates that are already given as text take precedence over a file.
     if let (Some(location), None) = (value(&pairs, TRUST_STORE), value(&pairs, "ssl.truststore.certificates")) {
         let roots = store::roots(
             &bytes(location)?,
@@ -32,6 +35,7 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
         pairs.retain(|(key, _)| !key.starts_with("ssl.truststore."));
         pairs::set(&mut pairs, "ssl.truststore.certificates", &text);
     }
+
     if let Some(Identity { chain, key }) = identity(&pairs)? {
         let label = match key {
             PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
@@ -42,6 +46,8 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
         pairs::set(&mut pairs, "ssl.keystore.certificate.chain", &certificates(&chain));
         pairs::set(&mut pairs, "ssl.keystore.key", &pem(label, key.secret_der()));
     }
+
+    // A path that is left was overridden by PEM text, and is of no use to the brokers.
     pairs.retain(|(key, _)| {
         ![TRUST_STORE, KEY_STORE, "ssl.certificate.location", "ssl.key.location"].contains(&key.as_str())
     });
@@ -52,6 +58,8 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
 fn identity(pairs: &Pairs) -> Result<Option<Identity>, Failure> {
     let password = value(pairs, KEY_PASSWORD);
     let (location, read) =
+        // Java's clients have one key store, and librdkafka's have a key file and a certificate file. An inline key
+        // overrides both.
         match [KEY_STORE, "ssl.key.location", "ssl.certificate.location"].map(|key| value(pairs, key)) {
             _ if value(pairs, "ssl.keystore.key").is_some() => return Ok(None),
             [None, None, None] => return Ok(None),

@@ -68,7 +68,8 @@ struct Switch {
 
 impl Promote {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        self.switch.run(admin, "promote", Some(self.idle), false).await
+        let accepts_retention = false;
+        self.switch.run(admin, "promote", Some(self.idle), accepts_retention).await
     }
 }
 
@@ -81,6 +82,7 @@ impl Failover {
 
 impl Switch {
     /// A promotion has an idle time, and a failover has none.
+    /// Either one is a switch: it ends the copying, and makes the topics writable in this cluster.
     async fn run(
         self,
         admin: &Admin,
@@ -88,6 +90,7 @@ impl Switch {
         idle: Option<u32>,
         accepts_retention: bool,
     ) -> Result<Report, Failure> {
+        // In a failover, the request's field `truncate` carries `--accept-retention`.
         let request = MirrorRequest {
             topics: self.topics.clone().unwrap_or_default().into(),
             dry_run: self.dry_run,
@@ -103,10 +106,13 @@ impl Switch {
         let Some(mirror) = response.mirrors.first() else { return Ok(report) };
         report.table(&topics(mirror), "no topics");
         report_skipped(mirror, &mut report);
+        // Blockers are the reasons why the topics cannot be switched. The report already has them as errors.
         if !response.blockers.is_empty() {
             return Ok(report);
         }
 
+        // A failover accepts the loss of what was not copied, so it only reports it. For a promotion, any lag is an
+        // error.
         match total_lag(mirror) {
             _ if idle.is_none() => report_loss(mirror, &mut report),
             Some(lag @ 1..) => {
@@ -120,6 +126,7 @@ impl Switch {
             _ => {}
         }
 
+        // These lines name the kinds of cluster state that a mirror never copies.
         let lost = metadata::state::StateKind::losses(|kind| kind.mirror);
         for line in lost.iter() {
             report.line(format!("not carried: {line}"));
@@ -135,6 +142,7 @@ impl Switch {
         Ok(report)
     }
 
+    /// Repeats the request until it has no blockers, fails for good, or `--wait` ends. A dry run sends it once.
     async fn repeat(&self, admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
         let deadline = Instant::now() + Duration::from_secs(self.wait.into());
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
@@ -156,6 +164,7 @@ impl Switch {
             };
             let line = terminal::visible(&format!("waiting: {reason}"));
             if std::io::stderr().is_terminal() {
+                // The line is cut to the terminal's width, because a line that wraps cannot be overwritten.
                 terminal::progress(
                     &line.chars().take(terminal::width().unwrap_or(80).saturating_sub(1)).collect::<String>(),
                 );
@@ -179,6 +188,7 @@ fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<
         let is_final = has_started && !note.contains("--accept-retention");
         // A request that is blocked afterwards has still replaced the offsets.
         let is_only_once = is_final || note.starts_with("the failback has moved ");
+        // A response without blockers is the last one, and the report prints its notes.
         if is_only_once && !response.blockers.is_empty() && !printed.contains(note) {
             printed.push(note.clone());
         }
@@ -187,11 +197,14 @@ fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<
     &printed[first_new..]
 }
 
+/// True if a retry may succeed. INVALID_UPDATE_VERSION means that the mirror was changed at the same time, and
+/// BROKER_NOT_AVAILABLE is how mirrors report a temporary failure.
 fn may_pass(error: &AdminError) -> bool {
     use ErrorCode::{BrokerNotAvailable, InvalidUpdateVersion};
     !matches!(error, AdminError::Refused { code, .. } if !code.is_retriable() && !matches!(code, BrokerNotAvailable | InvalidUpdateVersion))
 }
 
+/// The lag and the first blocker. The response must have one.
 fn progress(response: &MirrorResponse) -> String {
     let lag = response.mirrors.first().and_then(total_lag).filter(|lag| *lag > 0);
     let lag = lag.map(|lag| format!("{} to copy; ", counted(lag, "record"))).unwrap_or_default();
@@ -211,9 +224,11 @@ fn known_lag(topic: &Topic) -> i64 {
         .max(topic.lag_records)
 }
 
+/// Reports what a failover may lose. Negative lags and offsets are unknown.
 fn report_loss(mirror: &Mirror, report: &mut Report) {
     let missing = mirror.topics.iter().map(known_lag).fold(0, i64::saturating_add);
     let ages = || mirror.topics.iter().map(|topic| topic.lag_ms);
+    // The period is known only if every topic's lag in time is.
     let period = match ages().max().filter(|_| ages().all(|ms| ms >= 0)) {
         Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(UNREPORTED_LAG_MS))),
         None => "after the last fetch".to_owned(),

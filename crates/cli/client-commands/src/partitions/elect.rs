@@ -33,6 +33,7 @@ pub(crate) struct Elect {
 
 impl Elect {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // `None` selects all partitions.
         let partitions = match (&self.file, self.all) {
             (Some(file), _) => Some(input::parsed(file, partitions_of_json)?),
             (None, true) => None,
@@ -43,7 +44,7 @@ impl Elect {
         let mut table = Table::new(&["TOPIC", "PARTITION", "ELECTION"]);
         let mut rows = Vec::new();
         for (key, outcome) in admin.elect_leaders(election, partitions.as_deref()).await? {
-            let said = match outcome {
+            let result = match outcome {
                 Ok(()) => "elected",
                 Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => "not needed",
                 Err(error) => {
@@ -51,8 +52,8 @@ impl Elect {
                     continue;
                 }
             };
-            table.row([key.topic.to_string(), key.partition.to_string(), said.to_owned()]);
-            rows.push(json!({ "topic": *key.topic, "partition": key.partition, "elected": said == "elected" }));
+            table.row([key.topic.to_string(), key.partition.to_string(), result.to_owned()]);
+            rows.push(json!({ "topic": *key.topic, "partition": key.partition, "elected": result == "elected" }));
         }
         let empty = match (report.has_failures(), self.unclean) {
             (false, _) => "no election was needed",

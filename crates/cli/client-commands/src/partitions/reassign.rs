@@ -44,6 +44,7 @@ pub(crate) struct Reassign {
 /// A partition's new replicas.
 pub type Plan = BTreeMap<TopicPartition, Vec<i32>>;
 
+/// Parses `TOPIC:PARTITION=NODES`, or `TOPIC:PARTITION` without replicas, as `--cancel` takes it.
 fn move_of(text: &str) -> Result<(TopicPartition, Option<Vec<i32>>), String> {
     match text.contains('=') {
         true => parse::partition_and_nodes(text).map(|(key, nodes)| (key, Some(nodes))),
@@ -55,6 +56,7 @@ impl Reassign {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
         if self.list {
+            // `None` lists all partitions.
             under_way(admin, None, &mut report).await?;
             return Ok(report);
         }
@@ -75,10 +77,11 @@ impl Reassign {
 
         let missing = moves.iter().find(|(_, nodes)| !self.cancel && nodes.is_none());
         if let Some((key, _)) = missing {
-            let place = format!("{}:{}", key.topic, key.partition);
-            return Err(Failure::usage(format!("{place}: the replicas are missing; list them as in {place}=1,2,3")));
+            let name = format!("{}:{}", key.topic, key.partition);
+            return Err(Failure::usage(format!("{name}: the replicas are missing; list them as in {name}=1,2,3")));
         }
 
+        // A reassignment without target replicas is a cancellation.
         let targets = moves.into_iter().map(|(key, nodes)| (key, nodes.filter(|_| !self.cancel)));
         let outcomes = admin.alter_partition_reassignments(targets).await;
         let begun = self.tell(&mut report, outcomes);
@@ -90,6 +93,8 @@ impl Reassign {
 
         if self.wait && !begun.is_empty() {
             wait(admin, &begun).await?;
+            // A reassignment does not change a leader that stays a replica, so this elects the preferred ones. It
+            // returns the failures.
             for (key, error) in reassignment::run::elect_preferred(admin, &begun).await? {
                 terminal::warn(&format!(
                     "the first replica of {key} does not lead: {}",
@@ -101,15 +106,16 @@ impl Reassign {
         Ok(report)
     }
 
+    /// Reports the outcome of each partition, and returns those that the controller has accepted.
     fn tell(&self, report: &mut Report, outcomes: Each<TopicPartition, ()>) -> Vec<TopicPartition> {
         let mut begun = Vec::new();
         let mut rows = Vec::new();
-        let said = if self.cancel { "taken back" } else { "begun" };
+        let state = if self.cancel { "taken back" } else { "begun" };
         for (key, outcome) in outcomes {
             match outcome {
                 Ok(()) => {
-                    report.line(format!("{key}: {said}"));
-                    rows.push(json!({ "topic": *key.topic, "partition": key.partition, "reassignment": said }));
+                    report.line(format!("{key}: {state}"));
+                    rows.push(json!({ "topic": *key.topic, "partition": key.partition, "reassignment": state }));
                     begun.push(key);
                 }
                 Err(error) => report.fail("partition", key, &error),
@@ -174,7 +180,7 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut plan = PlanFile::default();
     for entry in entries {
-        let wrong = || format!("{}: expected a topic, a partition and replicas", input::excerpt(entry));
+        let invalid_entry = || format!("{}: expected a topic, a partition and replicas", input::excerpt(entry));
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             let replicas = entry.get("replicas")?.as_array()?;
@@ -183,12 +189,13 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
             Some((TopicPartition::new(entry.get("topic")?.as_str()?, partition), replicas?))
         };
 
-        let (key, replicas) = read().ok_or_else(wrong)?;
+        let (key, replicas) = read().ok_or_else(invalid_entry)?;
         if let Some(directories) = entry.get("log_dirs") {
-            let directories = directories.as_array().ok_or_else(wrong)?;
+            let directories = directories.as_array().ok_or_else(invalid_entry)?;
             if directories.len() != replicas.len() {
                 return Err(format!("{key}: size of replicas list and size of log dirs list are different"));
             }
+            // `log_dirs` has one entry for each replica, in the same order. `any` leaves the choice to the broker.
             let named = replicas.iter().zip(directories).filter_map(|(node, path)| Some((*node, path.as_str()?)));
             let named = named.filter(|(_, path)| *path != "any");
             plan.directories.extend(named.map(|(node, path)| ((key.clone(), node), path.to_owned())));

@@ -55,6 +55,8 @@ impl Charset {
         String::from_utf8(bytes).or_else(|error| {
             static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| table(CODE_PAGES[0].1));
             let text = decode(&WINDOWS_1252, error.as_bytes());
+            // Windows-1252 leaves five bytes undefined, which decode to control characters. Text with one of them has
+            // another encoding.
             if self != Charset::Unknown || text.contains(|letter| ('\u{80}'..='\u{9f}').contains(&letter)) {
                 return Err("the text is not UTF-8; save it as UTF-8, or name its encoding with --encoding");
             }
@@ -64,6 +66,7 @@ impl Charset {
     }
 }
 
+/// The character of each byte: that of Latin-1, unless `characters` from `CODE_PAGES` names another.
 fn table(characters: &str) -> [char; 256] {
     let mut table = std::array::from_fn(|byte| char::from(byte as u8));
     for (entry, character) in table[0x80..].iter_mut().zip(characters.chars()).filter(|(_, letter)| *letter != '~') {
@@ -76,9 +79,11 @@ fn decode(table: &[char; 256], bytes: &[u8]) -> String {
     bytes.iter().map(|byte| table[usize::from(*byte)]).collect()
 }
 
+/// A reader that converts a code page to UTF-8.
 struct Converted<'a> {
     input: Box<dyn BufRead + 'a>,
     table: [char; 256],
+    /// The converted text that has not been read yet.
     unread: io::Cursor<String>,
 }
 

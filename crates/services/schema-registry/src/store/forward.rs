@@ -22,6 +22,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 impl Store {
     /// The inner result is the writer's verdict on the command. The outer error means that there is none.
+    /// `origin` identifies the original caller, for the writer's authorization and its record of the change.
     pub(super) async fn forward(
         &self,
         writer: &Instance,
@@ -39,6 +40,8 @@ impl Store {
                 self.peers.get_or_init(|| client)
             }
         };
+
+        // With the instance id in the path, another process at the writer's URL does not take the write.
         let request = client.post(format!("{}/{}/{}", writer.url, FORWARD_PATH.join("/"), writer.id));
         let request = request.headers(origin.headers());
         let mut request =
@@ -46,12 +49,15 @@ impl Store {
         if let Some(authorization) = caller.authorization() {
             request = request.header(AUTHORIZATION, authorization);
         }
+
         let mut response = request.send().await.map_err(|error| failed(&http_client::Error::from(error)))?;
         let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|error| failed(&error))?;
+        // A body that is not JSON becomes null, and ends in the last error below.
         let mut body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         if let Some(result) = body.get_mut("result").filter(|_| response.status().is_success()) {
             return Ok(Ok(result.take()));
         }
+
         // Only the registry's own five-digit codes are verdicts. The writer may also reject a caller that this registry
         // has authorized, for example because it sees another address.
         let code = body["error_code"].as_u64().unwrap_or(0);

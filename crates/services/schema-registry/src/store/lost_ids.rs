@@ -43,15 +43,18 @@ impl Store {
     }
 }
 
+/// The records that skip ids after the loss with this id. There are none if that was done already.
 fn records(state: &State, loss: &str, now_ms: i64) -> Vec<Record> {
+    // The marker is a context that exists only for its highest id, which is the floor for new ids in all contexts.
     let marker = format!("{LOSS_CONTEXT_PREFIX}{}", loss.replace(|letter: char| !letter.is_ascii_alphanumeric(), ""));
     if state.highest_id(&marker) > 0 {
         return Vec::new();
     }
     let by_time = i32::try_from(now_ms / 1_000 - EPOCH_SECONDS).unwrap_or(0);
     let floor = by_time.max(state.id_floor().saturating_add(MIN_GAP));
+    // A known context gets its own record only if its gap ends above the floor.
     let raised = state.highest_ids().filter_map(|(context, id)| Some((context.to_owned(), id.checked_add(MIN_GAP)?)));
-    // The marker comes last, because a reader may stop after any record.
+    // The marker comes last, because a reader may stop after any record, and the marker says that the skip is complete.
     let all = raised.filter(|(_, id)| *id > floor).chain([(marker, floor)]);
     all.map(|(context, id)| Record::new(Key::HighestId(context), Change::HighestId(id))).collect()
 }

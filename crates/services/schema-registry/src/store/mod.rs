@@ -37,9 +37,11 @@ pub(crate) struct Store {
     pub(crate) instance: Instance,
     pub(crate) reader: Reader,
     pub(crate) monitor: Monitor,
+    /// Reports the registry's changes to the cluster's change history.
     pub(crate) reporter: Reporter,
     admin: OnceLock<Admin>,
     cluster_id: OnceLock<String>,
+    /// The HTTP client that forwards writes to another registry.
     peers: OnceLock<reqwest::Client>,
     /// Holds the producer while this registry is the writer. Writes wait here for their turn.
     producer: Mutex<Option<Producer>>,
@@ -57,6 +59,7 @@ impl Store {
         let monitor = Monitor::start(&url, &config);
         Ok(Store {
             instance: Instance { id: u64::from_be_bytes(runtime::random_bytes()), url },
+            // The raiser lets the reader raise a condition, which is a problem that `vltava cluster health` shows.
             reader: Reader::start(config.clone(), monitor.conditions.raiser()),
             monitor,
             reporter: Reporter::start("Schema Registry", config.client.clone()),
@@ -78,6 +81,7 @@ impl Store {
     }
 
     pub(crate) async fn kafka_cluster_id(&self) -> Result<String> {
+        // `false` leaves out fenced brokers. Only the id is needed.
         Ok(self.admin()?.describe_cluster(false).await.map_err(store_failed)?.cluster_id)
     }
 

@@ -45,6 +45,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    /// Starts the task that reports the registry's conditions, which are its current problems, to a broker.
     pub(super) fn start(url: &str, config: &RegistryConfig) -> Monitor {
         let conditions = Conditions::new(&format!("Schema Registry {url}"), Clock::system(), Random::system());
         let (last_write, writes) = watch::channel(None);
@@ -52,7 +53,7 @@ impl Monitor {
         let owner = Owner::Topic(config.topic.clone());
         let shared = conditions.clone();
         let task = tokio::spawn(async move {
-            // The reader reports settings with which no client can be made.
+            // If no client can be made with these settings, the reader reports that, so the error is ignored here.
             let reporting = async {
                 if let Ok(admin) = admin {
                     health::conditions::keep_reported(admin, shared.clone(), owner).await;
@@ -68,6 +69,7 @@ impl Monitor {
         let of_store =
             [Code::StoreFailed, Code::TimedOut, Code::ForwardingFailed, Code::NoWriter].map(|code| code as u32);
         match outcome {
+            // A success clears the last failure. The task is woken only if there was one.
             Ok(_) => _ = self.last_write.send_if_modified(|last| last.take().is_some()),
             Err(error) if of_store.contains(&error.code) => {
                 let condition = failing(&self.topic, "write", &error.message);
@@ -90,6 +92,7 @@ pub(super) fn failing(topic: &str, operation: &str, cause: &str) -> Condition {
     REGISTRY_FAILING.because(cause).topic(topic).key(operation)
 }
 
+/// Raises a condition for each failed write, and clears it after a successful write or at the end of its lifetime.
 async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<FailedWrite>>) {
     let mut lifetime = WRITE_FAILURE_LIFETIME;
     // The first failure since the last successful write.
@@ -97,7 +100,9 @@ async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<Failed
     loop {
         match timeout(lifetime, writes.changed()).await {
             Ok(Ok(())) => {}
+            // The monitor was dropped.
             Ok(Err(_)) => return,
+            // No write has followed within the lifetime.
             Err(_) => {
                 raiser.clear();
                 continue;

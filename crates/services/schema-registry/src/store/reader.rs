@@ -48,6 +48,7 @@ const MAX_DECODING: usize = 4;
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
     pub(crate) state: Arc<State>,
+    /// The registry that has last announced itself as the writer, and the id of its cluster.
     pub(super) writer: Option<Instance>,
     pub(super) writer_cluster: Option<Arc<str>>,
     pub(super) has_topic: bool,
@@ -55,6 +56,7 @@ pub(crate) struct Snapshot {
     is_loaded: bool,
 }
 
+/// A request that the task read up to an offset.
 struct CatchUp {
     /// The offset to reach, if it is known. Otherwise the last stable offset.
     end: Option<i64>,
@@ -65,6 +67,7 @@ pub(crate) struct Reader {
     snapshots: watch::Receiver<Snapshot>,
     requests: mpsc::Sender<CatchUp>,
     load_timeout: Duration,
+    /// Until this time, `latest_if_available` does not wait for the cluster.
     stale_until: watch::Sender<Option<Instant>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -128,6 +131,7 @@ impl Reader {
         }
     }
 
+    /// A snapshot with all records below `end`, or below the last stable offset for `None`.
     pub(super) async fn read_up_to(&self, end: Option<i64>) -> Result<Snapshot> {
         let (done, outcome) = oneshot::channel();
         let wait = async {
@@ -135,6 +139,7 @@ impl Reader {
             outcome.await.map_err(|_| store_failed("the reader has stopped"))?
         };
         let timed_out = |_| Code::TimedOut.with("Timed out while reading the registry's topic.");
+        // The first request also waits for the whole topic to load.
         timeout(self.load_timeout.max(REQUEST_TIMEOUT), wait).await.map_err(timed_out)??;
         Ok(self.snapshots.borrow().clone())
     }
@@ -149,14 +154,17 @@ struct Task {
     consumer: Option<Consumer>,
     /// While the topic is loaded, the records that were polled and are not applied yet, in order.
     decoding: VecDeque<Decoding>,
+    /// The state that is being built. Requests see it only when it is sent to `published`.
     current: Snapshot,
     topic_id: Option<[u8; 16]>,
+    /// Raises and clears the condition, shown by `vltava cluster health`, that the topic cannot be read.
     raiser: Raiser,
     /// The last attempt to read has failed.
     is_failing: bool,
 }
 
 impl Task {
+    /// Serves the requests to catch up. Between them, it follows the topic and checks it periodically.
     async fn run(mut self, mut queue: mpsc::Receiver<CatchUp>) {
         let mut waiting = Vec::new();
         let mut check_at = Instant::now();
@@ -164,6 +172,7 @@ impl Task {
         loop {
             let follows = self.current.has_topic && self.current.is_loaded;
             let had_topic = self.published.borrow().has_topic;
+            // A failure of the check or of the poll may be transient, so `raise` announces it only once it has lasted.
             tokio::select! {
                 biased;
                 () = sleep_until(check_at), if had_topic || self.is_failing => {
@@ -179,12 +188,13 @@ impl Task {
                 }
             }
 
+            // `recv_many` returns nothing only when the `Reader` was dropped.
             if waiting.is_empty() {
                 return;
             }
 
             let outcome = Box::pin(self.catch_up(&waiting)).await;
-            // The client has retried for `REQUEST_TIMEOUT`, or the error cannot pass.
+            // The client has retried for `REQUEST_TIMEOUT`, or the error cannot pass, so it is announced at once.
             self.note(&outcome, Raiser::raise_now);
             if outcome.is_err() {
                 check_at = check_at.max(Instant::now() + CHECK_INTERVAL);
@@ -197,6 +207,7 @@ impl Task {
         }
     }
 
+    /// Raises the condition for a failed read with `raise`, or clears it at the first success.
     fn note(&mut self, outcome: &Result<()>, raise: fn(&Raiser, conditions::Condition)) {
         match outcome {
             Err(error) => raise(&self.raiser, failing(&self.config.topic, "read", &error.message)),
@@ -207,33 +218,39 @@ impl Task {
     }
 
     /// After a failure it also does what a request does, so that the condition ends without one.
+    /// `had_topic` is true if the published snapshot has a topic.
     async fn check(&mut self, had_topic: bool) -> Result<()> {
         if had_topic {
             self.check_topic().await?;
         }
+        // If that topic is gone, `catch_up` would publish an empty state, so it is skipped.
         if self.is_failing && (self.current.has_topic || !had_topic) {
+            // No caller waits for this request, so its receiver is dropped.
             self.catch_up(&[CatchUp { end: None, done: oneshot::channel().0 }]).await?;
         }
         Ok(())
     }
 
     /// Lookups by id use the published snapshot without a request to this task, so it must not stay outdated.
+    /// This discards the state if the topic has a new id, and reloads a state that was reset.
     async fn check_topic(&mut self) -> Result<()> {
         if self.current.has_topic {
             let admin = self.consumer()?.admin().within(FRESHNESS_TIMEOUT);
             let id = topic::id(&admin, &self.config).await?;
             if id.zip(self.topic_id).is_some_and(|(new, old)| new != old) {
+                // The error that `discard` returns is not needed, because the reload follows below.
                 self.discard(&"the topic was recreated");
             }
             self.topic_id = id.or(self.topic_id);
         }
-        // The schemas of a deleted topic stay available.
+        // If the topic is deleted, `open` returns false, and the published schemas stay available.
         if !self.current.is_loaded && (self.current.has_topic || self.open().await?) {
             self.catch_up(&[]).await?;
         }
         Ok(())
     }
 
+    /// Reads until the end that all requests need, and publishes the state. A missing topic gives an empty state.
     async fn catch_up(&mut self, requests: &[CatchUp]) -> Result<()> {
         if !self.current.has_topic && !self.open().await? {
             self.published.send_replace(Snapshot { is_loaded: true, ..Snapshot::default() });
@@ -249,6 +266,8 @@ impl Task {
             }
         }
 
+        // The timeout restarts whenever the position advances. -1 is below every position, so the first round starts
+        // it.
         let mut reached = -1;
         let mut deadline = Instant::now();
         loop {
@@ -265,6 +284,7 @@ impl Task {
             if self.current.is_loaded { self.poll(CATCH_UP_POLL).await? } else { self.load_next().await? }
         }
 
+        // Apply all polls that are still being decoded.
         self.apply_decoded(0).await?;
         if !std::mem::replace(&mut self.current.is_loaded, true) {
             tracing::info!(topic = self.config.topic, end_offset = end, "loaded the Schema Registry's topic");
@@ -277,6 +297,8 @@ impl Task {
         let consumer = match self.consumer.take() {
             Some(consumer) => consumer,
             None => {
+                // Without an offset reset, a log that has lost records causes an error, on which `poll` discards the
+                // state.
                 let config = ConsumerConfig::new(self.config.client.clone())
                     .isolation_level(IsolationLevel::ReadCommitted)
                     .offset_reset(OffsetReset::None)
@@ -362,6 +384,7 @@ impl Task {
         store_failed(error)
     }
 
+    /// Applies a record to the state, and notes the writer if the record announces one.
     fn apply(&mut self, record: &ConsumerRecord, decoded: Decoded) {
         if let Some(header) = record.headers.iter().find(|header| header.key == WRITER_HEADER) {
             self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());

@@ -13,18 +13,22 @@ pub(super) async fn exists(admin: &Admin, config: &RegistryConfig) -> Result<boo
     let partitions = match admin.describe_topics([topic]).await.into_values().next() {
         Some(Ok(description)) => description.partitions.len(),
         Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => return Err(failed(error)),
+        // The topic is unknown.
         _ => return Ok(false),
     };
     if partitions != 1 {
         return Err(store_failed(format!("the topic {topic} has {partitions} partitions, but must have exactly one")));
     }
+
     if config.skips_topic_validation {
         return Ok(true);
     }
+
     let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = match described.into_values().next() {
         Some(Ok(entries)) => entries,
         Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => return Err(failed(error)),
+        // The topic is unknown to this broker, or was deleted since the first request.
         _ => return Ok(false),
     };
     match entries.iter().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value.as_deref()) {
@@ -48,6 +52,7 @@ pub(super) async fn id(admin: &Admin, config: &RegistryConfig) -> Result<Option<
 /// Creates the topic, unless another registry has just done so.
 pub(super) async fn create(admin: &Admin, config: &RegistryConfig) -> Result<()> {
     let brokers = admin.nodes().await.map_err(store_failed)?.len();
+    // A small cluster gets as many replicas as it has brokers.
     let factor = config.replication_factor.min(brokers.try_into().unwrap_or(i16::MAX));
     let topic = NewTopic { configs: config.topic_configs.clone(), ..NewTopic::new(&config.topic, 1, factor) };
     match admin.create_topics([topic.config("cleanup.policy", "compact")], Execution::Apply).await.into_values().next()

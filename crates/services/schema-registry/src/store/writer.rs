@@ -80,6 +80,8 @@ impl Store {
         let attempts = self.write_with_retries(caller, origin, Arc::new(command));
         let outcome =
             tokio::time::timeout(WRITE_TIMEOUT, attempts).await.unwrap_or_else(|error| Err(timed_out(&error)));
+        // `attempt` and `write_here` report the successes, because a command that writes nothing says nothing about the
+        // topic.
         if outcome.is_err() {
             self.monitor.written(&outcome);
         }
@@ -89,6 +91,7 @@ impl Store {
     /// Carries out a command that another registry has forwarded. It never makes this one the writer.
     pub(crate) async fn write_forwarded(&self, origin: &Origin, command: Command) -> Result<Value> {
         let command = Arc::new(command);
+        // `None`: there is no earlier decision to reuse. Without a producer, `write_here` fails with `Fenced`.
         let attempt = async { self.write_here(&mut *self.producer.lock().await, origin, &command, None).await };
         match tokio::time::timeout(WRITE_TIMEOUT, attempt).await.map_err(|error| timed_out(&error))? {
             Ok(response) => Ok(response),
@@ -97,6 +100,7 @@ impl Store {
         }
     }
 
+    /// Repeats `attempt` while it meets another writer. The caller's timeout ends the loop.
     async fn write_with_retries(&self, caller: &Caller, origin: &Origin, command: Arc<Command>) -> Result<Value> {
         let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut failures = 0;
@@ -112,6 +116,8 @@ impl Store {
         }
     }
 
+    /// One attempt: forwards the command to the announced writer, or else becomes the writer and commits it. `Fenced`
+    /// makes the caller try again.
     async fn attempt(
         &self,
         caller: &Caller,
@@ -127,10 +133,12 @@ impl Store {
 
         // Earlier versions announce no cluster. Taking over from them is safe wherever they run.
         let own_cluster = self.own_cluster().await?;
+        // A mirrored topic has the announcements of another cluster's writer, which must never get this cluster's
+        // writes.
         let is_local = writer_cluster.map_or(!self.config.is_writer_eligible, |id| *id == *own_cluster);
-        let other = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
-        let forwarding_error = match other {
-            Some(other) => match self.forward(other, caller, origin, command).await {
+        let other_writer = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
+        let forwarding_error = match other_writer {
+            Some(other_writer) => match self.forward(other_writer, caller, origin, command).await {
                 Ok(outcome) => {
                     self.monitor.written(&outcome);
                     return Ok(outcome?);
@@ -142,6 +150,7 @@ impl Store {
 
         let mut producer = self.producer.lock().await;
         let latest = self.reader.latest().await?;
+        // Another registry has announced itself meanwhile. Try again with that one, instead of fencing it.
         if latest.writer != writer && latest.writer.as_ref() != Some(&self.instance) {
             return Err(Failure::Fenced);
         }
@@ -152,6 +161,7 @@ impl Store {
                     || Code::NoWriter.with("No registry is the writer, and leader.eligibility is false here.");
                 return Err(forwarding_error.unwrap_or_else(unknown).into());
             }
+            // Drop the old producer first, so that a takeover that fails leaves none.
             *producer = None;
             *producer = Some(self.take_over(latest.has_topic).await?);
             let reason = forwarding_error.map_or_else(|| "no other writer is known".to_owned(), |error| error.message);
@@ -166,6 +176,7 @@ impl Store {
         if let Some(id) = self.cluster_id.get() {
             return Ok(id);
         }
+        // `false` leaves out fenced brokers. Only the id is needed.
         let id = match self.admin()?.describe_cluster(false).await {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => String::new(),
             described => described.map_err(store_failed)?.cluster_id,
@@ -173,6 +184,7 @@ impl Store {
         Ok(self.cluster_id.get_or_init(|| id).as_str())
     }
 
+    /// The records that a command writes on this state, and its response. It does no I/O.
     async fn decide(&self, state: &Arc<State>, command: &Arc<Command>) -> Result<Decision> {
         let state = state.clone();
         let defaults = self.config.defaults;
@@ -181,6 +193,7 @@ impl Store {
     }
 
     /// Decides on the latest state and commits. `earlier` is reused if the state has not changed since.
+    /// `slot` has the producer while this registry is the writer.
     async fn write_here(
         &self,
         slot: &mut Option<Producer>,
@@ -203,9 +216,13 @@ impl Store {
             _ => self.decide(&state, command).await?,
         };
 
+        // Before a registration assigns an id, skip the ids that a restore or a failover may have lost. The decision is
+        // then made again, with the raised ids.
         if matches!(**command, Command::Register { .. }) && !decision.records.is_empty() {
             let skip = self.skip_lost_ids(&state).await?;
             if !skip.is_empty() {
+                // As below, the slot stays empty if the commit fails. These records have no headers and no entry in the
+                // change history.
                 let producer = slot.take().ok_or(Failure::Fenced)?;
                 let snapshot = self.commit(&producer, &skip, &[], None).await?;
                 *slot = Some(producer);
@@ -225,6 +242,7 @@ impl Store {
         Ok(decision.response)
     }
 
+    /// Becomes the writer: creates the topic if it is missing, fences the previous writer and announces itself.
     async fn take_over(&self, mut has_topic: bool) -> std::result::Result<Producer, Failure> {
         if !has_topic {
             topic::create(self.admin()?, &self.config).await?;
@@ -248,6 +266,7 @@ impl Store {
         let headers = [(WRITER_HEADER, Some(&instance[..])), (CLUSTER_HEADER, Some(cluster))];
         let snapshot = self.commit(&producer, &announcement, &headers, None).await?;
 
+        // The repairs delete the records of deleted keys that another registry has left in the topic.
         let repairs = self.compute(move || Ok(decide::repairs(&snapshot.state))).await?;
         if !repairs.is_empty() {
             self.commit(&producer, &repairs, &[], None).await?;
@@ -272,6 +291,7 @@ impl Store {
             let record = ProducerRecord::to(&self.config.topic).partition(0).key(&key).headers(headers);
             deliveries.push(producer.send(ProducerRecord { value: value.as_deref(), ..record }).await?);
         }
+
         producer.flush().await;
         let mut last = None;
         for delivery in deliveries {
@@ -279,6 +299,8 @@ impl Store {
         }
         // A broker may omit the offset of a batch that it had already. Taking over again aborts the transaction.
         let last = last.ok_or(Failure::Fenced)?;
+
+        // The entry in the change history is begun before the commit, and marked as done after it.
         let pending = change.map(|change| self.reporter.begin(change));
         producer.commit_transaction().await?;
         if let Some(pending) = pending {

@@ -40,8 +40,10 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
+    /// Reads all parts. One that cannot be read is recorded for `incompleteness`, and does not stop the others.
     pub(super) async fn read(admin: &Admin, snapshot: &Snapshot) -> Inventory {
         let mut inventory = Inventory::default();
+        // The hidden partitions are those of topics that the caller may not describe.
         inventory.usage.partitions = snapshot.partitions.len() + snapshot.hidden_partitions;
         inventory.read_configs(admin, snapshot).await;
         inventory.read_access(admin).await;
@@ -75,6 +77,7 @@ impl Inventory {
     }
 
     /// Adds what the controller would charge for these records.
+    /// That is the memory that they take in the metadata image, which counts against `vltava.metadata.memory.bytes`.
     fn charge(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
         let mut image = ClusterImage::new();
         for record in records {
@@ -84,6 +87,7 @@ impl Inventory {
         self.usage.metadata_bytes += image.entry_bytes();
     }
 
+    /// Reads and charges the configs that are set for topics and groups.
     async fn read_configs(&mut self, admin: &Admin, snapshot: &Snapshot) {
         let topics: BTreeSet<&str> = snapshot.partitions.iter().map(|partition| &*partition.key.topic).collect();
         let mut resources: Vec<ConfigResource> = topics.into_iter().map(ConfigResource::topic).collect();
@@ -98,6 +102,7 @@ impl Inventory {
                     self.group_record_limit = limit.and_then(|limit| limit.value.as_ref()?.parse().ok());
                 }
 
+                // Only the resource's own overrides are stored in the metadata log.
                 entries.retain(|entry| matches!(entry.source, ConfigSource::DynamicTopic | ConfigSource::Group));
                 entries.shrink_to_fit();
                 self.charge(entries.iter().map(|entry| {
@@ -113,9 +118,11 @@ impl Inventory {
         }
     }
 
+    /// Reads and charges the ACLs, the client quotas and the SCRAM credentials.
     async fn read_access(&mut self, admin: &Admin) {
         let acls = admin.describe_acls(&AclFilter::default()).await;
         for acl in self.take("ACLs", acls).into_iter().flatten() {
+            // The record is only measured, so its id does not matter.
             self.charge([MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
                 id: Uuid::ZERO,
                 resource_name: acl.name,
@@ -138,6 +145,7 @@ impl Inventory {
             self.quotas.push(entity);
         }
 
+        // An empty list selects all users.
         let users = admin.describe_scram_credentials(Vec::<String>::new()).await;
         for (name, mechanisms) in self.take("users", users).into_iter().flatten() {
             // The sizes of SCRAM-SHA-512, which no response has.
@@ -149,15 +157,18 @@ impl Inventory {
                 server_key: key(),
                 ..Default::default()
             };
+            // A user has one record for each mechanism.
             for _ in self.take("users", mechanisms).into_iter().flatten() {
                 self.charge([MetadataRecord::UserScramCredential(credential.clone())]);
             }
         }
     }
 
+    /// Counts the members and the committed offsets of all groups.
     async fn read_groups(&mut self, admin: &Admin) {
         let listed = admin.list_groups(&GroupFilter::default()).await;
         let Some(listed) = self.take("groups", listed) else { return };
+        // `take` is called only to record the error of each broker that did not list its groups.
         for error in listed.failed.into_values() {
             self.take::<()>("groups", Err(error));
         }
@@ -173,6 +184,7 @@ impl Inventory {
             }
         }
 
+        // A classic group cannot be measured while it rebalances, so try those groups again.
         for _ in 0..REBALANCE_RETRIES {
             if self.rebalancing.is_empty() {
                 break;
@@ -212,6 +224,7 @@ impl Inventory {
     async fn read_transactions(&mut self, admin: &Admin) {
         let listed = admin.list_transactions(&TransactionFilter::default()).await;
         let Some(listed) = self.take("transactional ids", listed) else { return };
+        // `take` is called only to record the error of each broker that did not respond.
         for error in listed.failed.into_values() {
             self.take::<()>("transactional ids", Err(error));
         }

@@ -44,8 +44,10 @@ impl CheckMigration {
     }
 }
 
+/// The findings of the check, and a report with the figures that precede them.
 async fn examine(admin: &Admin) -> Result<(Vec<Finding>, Report), Failure> {
     let mut report = Report::new();
+    // `None` queries any node.
     let levels = admin.describe_features(None).await?.finalized;
     let mut findings: Vec<Finding> = levels.iter().filter_map(|(name, level)| feature(name, *level)).collect();
     if !levels.contains_key(METADATA_VERSION) {
@@ -61,6 +63,7 @@ async fn examine(admin: &Admin) -> Result<(Vec<Finding>, Report), Failure> {
     Ok((findings, report))
 }
 
+/// Checks the settings of each controller. These are the nodes that a client of `--bootstrap-controller` lists.
 async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut nodes = Vec::new();
     for id in admin.nodes().await?.into_iter().map(|node| node.id) {
@@ -73,10 +76,12 @@ async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     Ok(settings::findings(nodes.iter().map(|(id, entries)| (*id, entries.as_slice()))))
 }
 
+/// Checks the brokers' settings, the topics and everything else that brokers can report.
 async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Finding>, Failure> {
     let snapshot = read_snapshot(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
     let voters: Vec<NodeId> = admin.describe_quorum().await?.voters.iter().map(|voter| voter.id).collect();
     let subscriptions = match admin.list_config_resources([ConfigResourceKind::ClientMetrics]).await {
+        // A broker without this API has no subscriptions.
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Vec::new(),
         listed => listed?,
     };
@@ -86,6 +91,7 @@ async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Findi
     findings.extend(tiering::tiered_topics(&snapshot));
     findings.extend(client_metrics(&subscriptions));
     findings.extend(unchecked_nodes(&snapshot, &voters));
+    // The migration restarts each broker, which interrupts the partitions that need all their replicas.
     findings.extend(no_redundancy(&snapshot));
     findings.extend(examine_contents(admin, &snapshot, report).await);
     Ok(findings)
@@ -102,14 +108,17 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
     findings.extend(inventory.incompleteness());
     findings.extend(sizes::unmeasured(&inventory.rebalancing));
 
+    // The field stays null if there is no group to measure.
     report.set("largest_group", serde_json::Value::Null);
     if let Some(group) = &inventory.largest_group {
         group.add_to(report);
         findings.extend(inventory.group_record_limit.and_then(|limit| group.finding(limit)));
     }
 
+    // The first broker whose settings could be read stands for all.
     let configs = brokers.iter().map(|(_, configs)| *configs).find(|configs| !configs.is_empty()).unwrap_or_default();
     let value = |key: &str| configs.iter().find(|config| config.name == key).and_then(|config| config.value.as_deref());
+    // The smallest memory budget depends on whether the node has an object store.
     let has_store = value("remote.log.storage.system.enable") == Some("true")
         || value("vltava.store.url").is_some_and(|url| !url.is_empty());
     let needs = inventory.usage.needs(brokers.len());
@@ -131,6 +140,7 @@ fn feature(name: &str, level: i16) -> Option<Finding> {
         let finding = finding.cause(format!("Vltava supports {oldest} to {newest}")).remedy(remedy);
         return MetadataVersion::from_level(level).is_none().then_some(finding);
     }
+    // For a feature that Vltava does not know, only level 0, which means off, is acceptable.
     let maximum = Feature::named(name).map_or(0, |feature| feature.maximum);
     let remedy = format!("run `kafka-features.sh downgrade --feature {name}={maximum}`, or use a newer Vltava");
     (level > maximum).then(|| finding.cause(format!("Vltava supports it up to level {maximum}")).remedy(remedy))
@@ -152,6 +162,7 @@ fn unchecked_nodes(snapshot: &Snapshot, voters: &[NodeId]) -> Vec<Finding> {
             .remedy(format!("start it, or remove it with `vltava cluster drain {id}` and `unregister {id}`"))
             .nodes([id])
     });
+    // The voters that are not brokers too.
     let separate: Vec<NodeId> = voters.iter().copied().filter(|id| !snapshot.brokers.contains_key(id)).collect();
     let controllers = Finding::warning(
         "unchecked-controllers",

@@ -19,6 +19,7 @@ struct PlugIn {
     /// Kafka's own classes, without their package, and the full names of others whose behaviour Vltava has built in.
     built_in: &'static [&'static str],
     severity: Severity,
+    /// What would happen on Vltava. It continues the sentence "Vltava cannot load Java classes, so".
     effect: &'static str,
     remedy: &'static str,
 }
@@ -168,10 +169,12 @@ pub(super) fn findings<'a>(nodes: impl Iterator<Item = (NodeId, &'a [ConfigEntry
     merged
 }
 
+/// Checks one node's plug-ins, SASL mechanisms and tiered storage.
 fn check(settings: &Settings<'_>) -> Vec<Finding> {
     let mut found: Vec<Finding> = settings.iter().filter_map(|(key, value)| plug_in(key, *value)).collect();
     for listener in sasl_listeners(settings) {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
+        // A listener's own key overrides the general one, here and for the Kerberos rules.
         let enabled = value(settings, &format!("{prefix}.sasl.enabled.mechanisms"));
         for name in items(enabled.or(value(settings, "sasl.enabled.mechanisms"))) {
             if name == "GSSAPI" {
@@ -199,12 +202,14 @@ fn items(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// A finding if this key names a Java class whose behaviour Vltava does not have built in.
 fn plug_in(key: &str, value: Option<&str>) -> Option<Finding> {
     if key.starts_with("config.providers.") && key.ends_with(".class") {
         return config_provider(key, value);
     }
     let applies = |name: &str| key == name || (key.starts_with("listener.name.") && key.ends_with(&format!(".{name}")));
     let plug_in = PLUG_INS.iter().find(|plug_in| applies(plug_in.key))?;
+    // Kafka's own assignors may also be given by their short names.
     let is_assignor =
         |class: &str| key.ends_with(".assignors") && ["uniform", "range", "simple", "sticky"].contains(&class);
     let classes: Vec<&str> =
@@ -215,6 +220,7 @@ fn plug_in(key: &str, value: Option<&str>) -> Option<Finding> {
     (!classes.is_empty()).then_some(finding)
 }
 
+/// Whether `names` has the class: by its simple name if it is one of Kafka's, or by its full name.
 fn is_built_in(class: &str, names: &[&str]) -> bool {
     let is_kafkas =
         class.starts_with(KAFKA_PACKAGE) && class.rsplit('.').next().is_some_and(|name| names.contains(&name));
@@ -238,6 +244,7 @@ fn config_provider(key: &str, class: Option<&str>) -> Option<Finding> {
 
 /// The names of the listeners that use SASL. The default mechanism is GSSAPI, which matters only on these.
 fn sasl_listeners<'a>(settings: &Settings<'a>) -> Vec<&'a str> {
+    // A listener that is not in the map has its protocol as its name.
     let protocol = |name: &'a str| {
         let mut map = items(value(settings, "listener.security.protocol.map")).filter_map(|item| item.split_once(':'));
         map.find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name))
@@ -247,6 +254,8 @@ fn sasl_listeners<'a>(settings: &Settings<'a>) -> Vec<&'a str> {
     names.filter(|name| protocol(name).to_ascii_uppercase().starts_with("SASL_")).collect()
 }
 
+/// An error if the listener could not keep using the SASL mechanism `name`. `has_handler` is true if `handler_key`, the
+/// listener's OAUTHBEARER callback handler, is set.
 fn mechanism(listener: &str, name: &str, handler_key: &str, has_handler: bool) -> Option<Finding> {
     if name == "OAUTHBEARER" && !has_handler {
         let finding =

@@ -35,6 +35,8 @@ pub(super) struct GroupSize {
 
 impl GroupSize {
     pub(super) fn of(group: &GroupDescription) -> GroupSize {
+        // In the consumer protocol's assignment, a topic takes a 2-byte length, its name and a 4-byte count, and each
+        // partition takes 4 bytes.
         let of_member = |member: &GroupMember| {
             let topics: usize = topics(member.assignment.iter()).iter().map(|topic| 6 + topic.len()).sum();
             MEMBER_RECORD_BYTES + text_bytes(member) + topics + 4 * member.assignment.len()
@@ -55,6 +57,7 @@ impl GroupSize {
     }
 
     /// Warns from three quarters of the limit on, because a response does not show an assignor's own data.
+    /// `limit` is `max.message.bytes` of `__consumer_offsets`.
     pub(super) fn finding(&self, limit: usize) -> Option<Finding> {
         let bytes = self.record_bytes.filter(|bytes| *bytes > limit / 4 * 3)?;
         let problem = format!("the record of group {} has about {bytes} bytes before compression", self.id);
@@ -76,18 +79,18 @@ pub(super) fn is_measurable(group: &GroupDescription) -> bool {
 
 /// The warning about the groups that are not [measurable](is_measurable).
 pub(super) fn unmeasured(groups: &[GroupDescription]) -> Option<Finding> {
-    let widest = groups.iter().max_by_key(|group| group.members.len())?;
+    let largest = groups.iter().max_by_key(|group| group.members.len())?;
     let others =
         if groups.len() > 1 { format!(" and {}", counted(groups.len() - 1, "other group")) } else { String::new() };
     let finding = Finding::warning(
         "unmeasured-group",
-        format!("group {}{others} could not be measured", widest.group_id),
+        format!("group {}{others} could not be measured", largest.group_id),
     )
     .cause(format!(
         "it is in state {} with {}, and a classic group reports no subscriptions or assignments during a rebalance. \
              The memory budget and the largest group may be too small",
-        widest.state,
-        counted(widest.members.len(), "member"),
+        largest.state,
+        counted(largest.members.len(), "member"),
     ))
     .remedy(
         "repeat the check when the group is stable; if it keeps rebalancing, its record may exceed \
@@ -100,6 +103,7 @@ fn topics<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> BTreeSet<
     partitions.map(|partition| &*partition.topic).collect()
 }
 
+/// The bytes of a member's ids, host and subscription metadata.
 fn text_bytes(member: &GroupMember) -> usize {
     let instance_id = member.instance_id.as_ref().map_or(0, String::len);
     member.member_id.len() + instance_id + member.client_id.len() + member.host.len() + member.metadata.len()
@@ -116,13 +120,14 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// Adds an estimate of the memory that a group coordinator charges for these members.
     pub(super) fn add_members(&mut self, group: &GroupDescription) {
         for member in &group.members {
-            let topics = member.subscription.len().max(topics(member.assignment.iter()).len());
+            let topic_count = member.subscription.len().max(topics(member.assignment.iter()).len());
             // A classic member has its subscription once for each of its assignors, which are two by default.
             let assigned = match group.kind {
-                GroupKind::Classic => member.metadata.len() + 32 * topics + 4 * member.assignment.len(),
-                _ => MEMBER_TOPIC_BYTES * topics + MEMBER_PARTITION_BYTES * member.assignment.len(),
+                GroupKind::Classic => member.metadata.len() + 32 * topic_count + 4 * member.assignment.len(),
+                _ => MEMBER_TOPIC_BYTES * topic_count + MEMBER_PARTITION_BYTES * member.assignment.len(),
             };
             self.member_bytes += MEMBER_BYTES + text_bytes(member) + assigned;
         }
@@ -143,6 +148,7 @@ impl Usage {
 
     /// The limits that each node needs: half as much again as the usage, while one broker is down.
     pub(super) fn needs(&self, brokers: usize) -> Needs {
+        // Groups and transactional ids are spread over the running brokers, but every node has all metadata.
         let coordinators = brokers.saturating_sub(1).max(1);
         let used = [
             ("vltava.max.partitions", self.partitions),
@@ -160,14 +166,16 @@ pub(super) struct Needs([(&'static str, i64); 5]);
 
 impl Needs {
     /// The smallest `vltava.memory.bytes` that allows all limits, and the limit that decides it.
+    /// `has_store` is true if the node has an object store.
     fn budget(&self, has_store: bool) -> (i64, &'static str) {
         let budgets = self.0.iter().map(|&(key, amount)| (config::budget_for(key, amount, has_store), key));
-        // Among equal ones, `max_by_key` takes the last.
+        // Among equal ones, `max_by_key` takes the last, so `rev` makes the first limit win.
         budgets.rev().max_by_key(|budget| budget.0).unwrap_or_default()
     }
 
     pub(super) fn add_to(&self, report: &mut Report, has_store: bool) {
         let (bytes, key) = self.budget(has_store);
+        // The default budget is half of the machine's memory, hence the factor of 2.
         report.line(format!(
             "memory budget  {} on each node, set by {key}: vltava.memory.bytes={bytes}, the default with {} of memory",
             size::format(bytes as u64),
@@ -185,15 +193,16 @@ impl Needs {
     /// The limits whose own default is too low, whatever the budget. `configs` are those of one broker.
     pub(super) fn findings(&self, configs: &[ConfigEntry]) -> Vec<Finding> {
         let finding = |&(key, needed): &(&str, i64)| {
+            // A limit without a fixed numeric default gets no finding.
             let default: i64 = config::find(Scope::Broker, key)?.default_text()?.parse().ok()?;
-            let set = configs
+            let configured = configs
                 .iter()
                 .find(|config| config.name == key)
                 .and_then(|config| config.value.as_ref()?.parse::<i64>().ok());
             let finding = Finding::warning("low-limit", format!("the cluster needs {key}={needed}"))
                 .cause(format!("the default is {default}, and at the limit Vltava rejects what would add to it"))
                 .remedy(format!("add {key}={needed} to each node's file"));
-            (needed > set.unwrap_or(default).max(default)).then_some(finding)
+            (needed > configured.unwrap_or(default).max(default)).then_some(finding)
         };
         self.0.iter().filter_map(finding).collect()
     }

@@ -21,6 +21,7 @@ pub(super) fn keys<'a>(resources: impl Iterator<Item = (&'a ConfigResource, &'a 
         }
     }
 
+    // "Owners" are the topics, groups and brokers for which the key is set.
     let finding = |((key, is_unknown), (error, owners)): ((&str, bool), (ConfigError, BTreeSet<String>))| {
         let owners = some_of(&Vec::from_iter(owners));
         if is_unknown {
@@ -56,6 +57,7 @@ fn check(name: &str, entry: &ConfigEntry) -> Option<(String, ConfigError)> {
     Some((owner, error))
 }
 
+/// The remedy for a removed key. Kafka has split `*.timestamp.difference.max.ms` into a limit for each direction.
 fn replacement(key: &str) -> String {
     match key.strip_suffix("difference.max.ms") {
         Some(prefix) => {
@@ -66,6 +68,7 @@ fn replacement(key: &str) -> String {
 }
 
 /// Apache Kafka accepts a host name as an `ip` entity.
+/// This warns of such quotas.
 pub(super) fn host_quotas<'a>(entities: impl Iterator<Item = &'a QuotaEntity>) -> Option<Finding> {
     let addresses = entities.filter_map(|entity| entity.0.get(&QuotaEntityKind::Ip)?.as_ref());
     let hosts: Vec<&String> = addresses.filter(|address| address.parse::<IpAddr>().is_err()).collect();

@@ -8,6 +8,7 @@ use vltava_client::ConfigEntry;
 use crate::cluster::findings::{Finding, some_of};
 use crate::cluster::snapshot::{REMOTE_STORAGE, Snapshot};
 
+/// An error if topics use tiered storage, and a broker's plug-in is set up in a way that Vltava cannot read.
 pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
     let is_tiered =
         |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|config| config == "true");
@@ -24,10 +25,12 @@ pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
 }
 
 /// Applies the node's own rules to the values that are visible, and to those that the hidden keys imply.
+/// The result is the error with which a Vltava node would reject them, if any.
 fn obstacle(configs: &[ConfigEntry]) -> Option<ConfigError> {
     let visible = configs.iter().filter(|entry| entry.name.starts_with("remote.log."));
     let mut pairs: BTreeMap<_, _> =
         visible.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect();
+    // If a key that ends in the first text is present, its sibling key is assumed to have the given value.
     let implications = [
         ("encryption.key.pair.id", "encryption.enabled", "true"),
         ("iceberg.catalog.class", "segment.format", "iceberg"),
@@ -36,6 +39,7 @@ fn obstacle(configs: &[ConfigEntry]) -> Option<ConfigError> {
         let prefixes = configs.iter().filter_map(|entry| entry.name.strip_suffix(present));
         pairs.extend(prefixes.map(|prefix| (format!("{prefix}{key}"), value.to_owned())));
     }
+    // The store's location is hidden too. A placeholder keeps the check from failing on it.
     pairs.insert("vltava.store.url".to_owned(), "s3://hidden".to_owned());
     StoreConfig::from_pairs(&pairs).err()
 }

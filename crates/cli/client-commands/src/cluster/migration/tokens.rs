@@ -9,17 +9,21 @@ use crate::cluster::findings::{Finding, Severity, named};
 
 const GROUPS_CLAIM: &str = "vltava.acl.groups.claim";
 
+/// Checks the brokers' OAuth settings. A broker whose settings could not be read has no entries.
 pub(super) async fn findings(admin: &Admin, brokers: &[(NodeId, &[ConfigEntry])]) -> Result<Vec<Finding>, Failure> {
-    let with = |test: &dyn Fn(&str, &str) -> bool| -> Vec<NodeId> {
+    let brokers_with = |test: &dyn Fn(&str, &str) -> bool| -> Vec<NodeId> {
         let matches = |entry: &ConfigEntry| test(&entry.name, entry.value.as_deref().unwrap_or_default().trim());
         brokers.iter().filter(|(_, entries)| entries.iter().any(matches)).map(|(id, _)| *id).collect()
     };
-    // Apache Kafka shows no value for a key that it does not know.
-    let vltava = with(&|key, value| key == "vltava.durability" && !value.is_empty());
-    let mut strimzi = with(&|_, value| value == strimzi::VALIDATOR);
+    // Apache Kafka shows no value for a key that it does not know, so these are the brokers that run Vltava.
+    let vltava = brokers_with(&|key, value| key == "vltava.durability" && !value.is_empty());
+    let mut strimzi = brokers_with(&|_, value| value == strimzi::VALIDATOR);
+    // A broker that runs Vltava has already accepted the validator's options.
     strimzi.retain(|id| !vltava.contains(id));
     let mut findings = Vec::from_iter(strimzi_options(strimzi));
-    let applying = with(&|key, value| key == GROUPS_CLAIM && !value.is_empty());
+
+    // These brokers apply ACLs for `Group:` principals, which only Vltava does.
+    let applying = brokers_with(&|key, value| key == GROUPS_CLAIM && !value.is_empty());
     if !applying.is_empty() {
         let acls = match admin.describe_acls(&AclFilter::default()).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Vec::new(),
@@ -42,6 +46,7 @@ fn strimzi_options(nodes: Vec<NodeId>) -> Option<Finding> {
 fn group_acls(acls: &[Acl], ignoring: Vec<NodeId>) -> Option<Finding> {
     let count = acls.iter().filter(|acl| acl.principal().is_some_and(|principal| principal.is_group())).count();
     let denials = acls.iter().filter(|acl| acl.denied_group().is_some()).count();
+    // A denial that some broker already ignores lets through what it should block, so it is an error.
     let severity = if denials > 0 && !ignoring.is_empty() { Severity::Error } else { Severity::Warning };
     let who = if ignoring.is_empty() { "Apache Kafka".to_owned() } else { named("broker", &ignoring) };
     let finding = Finding::new(severity, "group-acls", format!("ACLs name groups: {count}, of which {denials} deny"))

@@ -3,7 +3,9 @@
 use crate::csv::Cell;
 
 /// The items of an array with one dimension. `None` among them is null.
+/// The outer `None` means that the text is not such an array.
 pub(super) fn items(text: &str) -> Option<Vec<Option<Cell<'_>>>> {
+    // The opening bracket tells PostgreSQL's notation from Python's, with their quotes and their word for null.
     let (mut rest, quotes, null): (_, &[char], _) = match text.split_at_checked(1)? {
         ("{", rest) => (rest.strip_suffix('}')?.trim(), &['"'], "NULL"),
         ("[", rest) => (rest.strip_suffix(']')?.trim(), &['"', '\''], "None"),

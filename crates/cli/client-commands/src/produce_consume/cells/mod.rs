@@ -46,6 +46,7 @@ pub(crate) struct Notation {
     /// How the CSV protects special characters in a cell [default: quotes].
     #[arg(long, value_name = "STYLE", requires = "csv")]
     pub(super) escape: Option<Escape>,
+    // The text of `--null`.
     #[arg(skip)]
     pub(super) null: Option<String>,
     /// Spreadsheets save semicolons where the comma is the decimal mark.
@@ -165,6 +166,7 @@ impl Notes {
     }
 
     /// For a cell that is sent as text.
+    /// If it looks like another program's marker for null, this adds a note that suggests the flag for it.
     pub(super) fn add_if_not_available(&mut self, cell: &Cell<'_>, notation: &Notation) {
         match (&*cell.text, &notation.null) {
             _ if cell.is_quoted => {}
@@ -177,6 +179,7 @@ impl Notes {
         }
     }
 
+    /// The notes that were added since the last call.
     pub(super) fn take_new(&mut self) -> &[&'static str] {
         &self.all[std::mem::replace(&mut self.reported, self.all.len())..]
     }
@@ -237,6 +240,7 @@ impl Field {
     ) -> Result<Option<Cow<'c, str>>, String> {
         let text_type = self.text_type();
         // An export has such a cell for a record that is older than the field.
+        // If all text has quotes, an empty cell without them has no value at all.
         let is_missing = notation.quotes_text && !cell.is_quoted && cell.text.is_empty();
         if is_missing && self.absence == Absence::Default && !self.is_optional() {
             notes.add("an empty cell without quotes gets the field's default");
@@ -256,6 +260,8 @@ impl Field {
         // Of a union, the branch that takes the cell as it is written wins. Beside text, no other one counts.
         let is_as_written =
             |json: &str| json == cell.text || (notation.decimal_comma && json == cell.text.replace(',', "."));
+        // The first result that differs from the cell's text, and the first error. They count only if the field takes
+        // no text.
         let mut converted = None;
         let mut first_error = None;
         for kind in self.types.iter().filter(|kind| !matches!(kind, Type::Text | Type::Bytes { .. })) {
@@ -268,8 +274,10 @@ impl Field {
                     }
                 }
                 Ok(json) if json.starts_with(['{', '[']) => return Ok(Some(json)),
+                // Where text is allowed too, quotes mark the cell as text.
                 Ok(json) if is_as_written(&json) && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
                 Ok(json) if text_type.is_some() && notation.is_marked_number(cell, &json) => {
+                    // With a decimal comma, dots separate thousands, so `192.168.100.200` would pass as a number.
                     if cell.text.parse::<std::net::Ipv4Addr>().is_ok() {
                         let remedy = "quote an address, or remove the dots from a number";
                         return Err(format!("'{}' may be an IP address or a number; {remedy}", cell.text));
@@ -290,6 +298,7 @@ impl Field {
     }
 
     /// As in PostgreSQL's and R's files, quotes tell text from null.
+    /// `takes_text` is true if the field accepts any text. Then only an unquoted cell can be null.
     fn is_null(&self, cell: &Cell<'_>, takes_text: bool, notation: &Notation) -> bool {
         let marker = notation.null.as_deref();
         if takes_text {
@@ -299,6 +308,8 @@ impl Field {
         let is_symbol = || {
             self.types.iter().any(|kind| matches!(kind, Type::Symbol(all) if all.iter().any(|symbol| symbol == text)))
         };
+        // An enum's symbol may be spelt like the marker for null. It is the symbol if it has quotes, and `NA` is null
+        // by default only if it is no symbol.
         match marker {
             _ if text.is_empty() => true,
             Some(marker) if marker == text => !cell.is_quoted || !is_symbol(),
@@ -306,6 +317,8 @@ impl Field {
         }
     }
 
+    /// The message for a cell that no type accepts. `error` is that of the first type, and `None` if the field has only
+    /// null.
     fn rejection(&self, text: &str, error: Option<String>) -> String {
         let error = error.unwrap_or_else(|| "is a value, and the schema allows none".to_owned());
         let may_be_null = !matches!(self.null, Null::Invalid(_)) && OTHER_NULLS.contains(&&*text.to_lowercase());
@@ -329,6 +342,7 @@ impl Type {
                 if !range.contains(&integer) {
                     return Err(format!("is outside the field's range, {} to {}", range.start(), range.end()));
                 }
+                // The text is reused if it is already a JSON integer. Zero is not, because it may be written `-0`.
                 Ok(if number.is_json && number.is_whole() && integer != 0 {
                     text.into()
                 } else {
@@ -341,7 +355,8 @@ impl Type {
                 Ok(if number.is_json { text.into() } else { number.to_json().into() })
             }
             Type::TimeText(kind) if kind.is_rfc_3339(text) => Ok(quoted(text).into()),
-            // They stand for never and always, and have no date.
+            // The smallest and the largest number stand for never and always, and have no date. `digits` is `None` for
+            // a date field.
             Type::Time(kind) if kind.digits().is_some() && matches!(text.parse(), Ok(i64::MIN | i64::MAX)) => {
                 Ok(text.into())
             }
@@ -354,6 +369,8 @@ impl Type {
             Type::Symbol(symbols) if symbols.iter().any(|symbol| symbol == text) => Ok(quoted(text).into()),
             Type::Symbol(symbols) => Err(format!("is none of {}", excerpt(symbols.join(", ")))),
             Type::Branch(labels) => {
+                // The cell must be an object whose only member is one of the branches. The empty text makes `structure`
+                // fail.
                 let members = record_filter::members(text.as_bytes()).unwrap_or_default();
                 let names_branch =
                     matches!(&members[..], [(name, _)] if labels.iter().any(|label| label.as_bytes() == &**name));
@@ -368,6 +385,7 @@ impl Type {
         }
     }
 
+    /// The JSON string for a field of text or bytes. A bytes field decodes PostgreSQL's hexadecimal notation.
     fn text_json(&self, cell: &Cell<'_>) -> String {
         match (self, postgres_bytes(cell)) {
             (Type::Bytes { is_base64: true }, Some(bytes)) => quoted(&STANDARD.encode(bytes)),
@@ -389,7 +407,7 @@ pub(super) fn is_number(text: &str, notation: &Notation) -> bool {
 /// The JSON of an array that is written in another notation.
 fn list(item: &Field, text: &str, notation: &Notation, notes: &mut Notes) -> Result<String, String> {
     let cells = lists::items(text).ok_or(NO_STRUCTURE)?;
-    // A comma separates the items here.
+    // A comma separates the items here, so it cannot be a decimal mark. The array has its own word for null.
     let notation = Notation { decimal_point: true, decimal_comma: false, null: None, ..notation.clone() };
     let mut items = Vec::new();
     for cell in &cells {
@@ -409,6 +427,7 @@ fn boolean(text: &str) -> Option<&'static str> {
     spellings.into_iter().find(|words| words.iter().any(|word| word.eq_ignore_ascii_case(text))).map(|words| words[0])
 }
 
+/// The compact JSON of an array or an object.
 fn structure(text: &str) -> Result<Cow<'static, str>, String> {
     let is_json = text.starts_with(['[', '{']) && serde_json::from_str::<&RawValue>(text).is_ok();
     if is_json { Ok(compact(text).into()) } else { Err(NO_STRUCTURE.to_owned()) }

@@ -41,6 +41,7 @@ impl<'a> Number<'a> {
             let mark = if notation.decimal_comma { " with a decimal comma" } else { "" };
             format!("is not a number{mark}{advice}")
         };
+        // Split the text into sign, whole part, fraction and exponent. The third sign is Unicode's minus.
         let unsigned = text.strip_prefix(['-', '+', '−']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) =
@@ -49,23 +50,31 @@ impl<'a> Number<'a> {
             return Err(invalid());
         }
 
-        let is_declared = notation.decimal_comma || notation.decimal_point;
-        let is_plain = is_digits(whole);
-        let are_groups = |(first, last)| !is_declared && is_group(last) && starts_groups(first);
+        // Unless a flag declares the decimal mark, a mark before exactly three digits may separate thousands. `1,234`
+        // is always rejected. `1.234` is rejected here only in a file with semicolons, where the comma is often the
+        // decimal mark.
+        let is_mark_declared = notation.decimal_comma || notation.decimal_point;
+        let has_only_digits = is_digits(whole);
+        let are_groups = |(first, last)| !is_mark_declared && is_group(last) && starts_groups(first);
         let may_be_thousands = are_groups((whole, fraction));
         if (may_be_thousands && notation.has_semicolons)
-            || (!is_plain && mantissa.split_once(',').is_some_and(are_groups))
+            || (!has_only_digits && mantissa.split_once(',').is_some_and(are_groups))
         {
             return Err(AMBIGUOUS.to_owned());
         }
-        let is_json = is_plain
+
+        // JSON allows no separators, leading zeros or plus sign, and a fraction only with a point and at least one
+        // digit.
+        let is_json = has_only_digits
             && matches!(whole.as_bytes(), [b'0'] | [b'1'..=b'9', ..])
             && (text.len() == unsigned.len() || text.starts_with('-'))
             && (mantissa.len() == whole.len() || !(fraction.is_empty() || notation.decimal_comma));
-        let whole = match is_plain {
+
+        let whole = match has_only_digits {
             true => whole.trim_start_matches('0').into(),
             false => without_groups(whole).ok_or_else(invalid)?.into(),
         };
+        // A number with an exponent has no thousands separator.
         Ok(Number {
             is_negative: text.starts_with(['-', '−']),
             whole,
@@ -89,11 +98,14 @@ impl<'a> Number<'a> {
         [sign, whole, point, self.fraction, self.suffix].concat()
     }
 
+    /// The exact integer. It fails for a fraction, and for a number that the program which wrote it may have rounded.
     pub(super) fn to_integer(&self) -> Result<i128, String> {
         const TOO_LARGE: &str = "is too large for an integer";
         if self.may_be_thousands {
             return Err(AMBIGUOUS.to_owned());
         }
+        // The value is `unscaled` times ten to the power of `zeros`, which is negative if digits remain after the
+        // decimal mark.
         let fraction = self.fraction.trim_end_matches('0');
         let mut digits = self.whole.bytes().chain(fraction.bytes());
         let unscaled = digits.try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
@@ -106,6 +118,8 @@ impl<'a> Number<'a> {
             _ => return Err("is not an integer".to_owned()),
         };
 
+        // The exponent stands for digits that the text does not have. Spreadsheets write it with `E`, and R and pandas
+        // with `e`.
         let has_unwritten_digits = self.exponent > self.fraction.len() as i32;
         let max_digits = if self.suffix.starts_with('E') { MAX_SPREADSHEET_DIGITS } else { MAX_DOUBLE_DIGITS };
         // pandas turns a column of integers with a gap into doubles.
@@ -134,10 +148,12 @@ fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// Whether it can follow a thousands separator.
 fn is_group(text: &str) -> bool {
     text.len() == 3 && is_digits(text)
 }
 
+/// Whether it can precede the first thousands separator.
 fn starts_groups(text: &str) -> bool {
     (1..=3).contains(&text.len()) && is_digits(text) && !text.starts_with('0')
 }

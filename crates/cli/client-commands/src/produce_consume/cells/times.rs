@@ -5,6 +5,7 @@ use record_filter::WrittenTime;
 use super::numbers::Number;
 use super::{Notation, Notes};
 
+/// In nanoseconds, as are all units here.
 pub(in crate::produce_consume) const MILLISECOND: i128 = 1_000_000;
 const DAY: i128 = 86_400_000 * MILLISECOND;
 /// The milliseconds from 1970 to 1973 and to 2200. Today's time in a neighbouring unit is outside.
@@ -17,8 +18,11 @@ const MAX_DAYS: i128 = 2_932_897;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum TimeKind {
     Date,
+    /// A time of day.
     Clock,
+    /// A timestamp in UTC.
     Instant,
+    /// A timestamp without a time zone.
     Local,
 }
 
@@ -83,6 +87,7 @@ impl TimeType {
             }
             _ => false,
         };
+        // The empty list allows no `--date-format`, so only the built-in forms count.
         has_form && self.parse(text, &[]).is_some()
     }
 
@@ -90,6 +95,7 @@ impl TimeType {
     pub(super) fn to_parts(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<String, String> {
         let iso = self.to_iso(text, notation, notes)?;
         let (whole, fraction) = iso.split_once('.').unwrap_or((&iso, ""));
+        // Pad the fraction to nine digits.
         let nanos = format!("{fraction:0<9}");
         let names = match self.kind {
             TimeKind::Date => &["year", "month", "day"][..],
@@ -102,6 +108,7 @@ impl TimeType {
     }
 
     /// Why this number is probably not meant as a time of this type.
+    /// The number counts this type's unit. `None` if it is plausible.
     pub(in crate::produce_consume) fn doubt(self, number: i128) -> Option<String> {
         let nanos = number.saturating_mul(self.unit);
         let (is_plausible, origin) = match self.kind {
@@ -127,6 +134,7 @@ impl TimeType {
         }
     }
 
+    /// Reads a cell as a written time, as seconds since 1970 with `%s`, or else as a count in the field's unit.
     fn read(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<WrittenTime, String> {
         // Without a format, a number is never a timestamp in writing, so the search through the formats is saved.
         let is_count = matches!(self.kind, TimeKind::Instant | TimeKind::Local)
@@ -166,11 +174,13 @@ impl TimeType {
     }
 
     /// A number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
+    /// So only a timestamp is read as a count of the field's unit, and everything else gets an error with advice.
     fn read_count(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<WrittenTime, String> {
         let number = Number::parse(text, notation).and_then(|number| number.to_integer());
         let (example, format) = match (self.kind, number) {
             (TimeKind::Instant | TimeKind::Local, Ok(number)) => {
                 let time = WrittenTime { nanos: number.saturating_mul(self.unit), has_zone: true };
+                // Twelve digits that start with 19 or 20 may be a date and a time, such as 202603041230.
                 if text.len() == 12 && ("19".."21").contains(&text) {
                     notes.add("12 digits are read as a count since 1970; for a date, add --date-format %Y%m%d%H%M");
                 }
@@ -181,6 +191,7 @@ impl TimeType {
                         notes.add(FAR_TIME);
                         Ok(time)
                     }
+                    // The number would be plausible as seconds.
                     Some(doubt) if PLAUSIBLE_MS.contains(&number.saturating_mul(1_000)) => {
                         Err(format!("{doubt}; write it as a date, or for seconds add --date-format %s"))
                     }
@@ -197,6 +208,7 @@ impl TimeType {
         })
     }
 
+    /// Fails if the time is not a whole number of the field's unit.
     fn check_precision(self, time: WrittenTime) -> Result<(), String> {
         match self.kind {
             _ if time.nanos % self.unit == 0 => Ok(()),
