@@ -15,6 +15,7 @@ pub fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), Http
     // Browsers always send the header.
     let Some(host) = headers.get(header::HOST) else { return Ok(()) };
     let name = without_port(host.to_str().unwrap_or_default());
+    // DNS rebinding needs a name that the page controls, so any literal IP address is safe.
     let is_allowed = name.eq_ignore_ascii_case("localhost")
         || name.parse::<IpAddr>().is_ok()
         || config.listeners.iter().any(|listener| listener.host.eq_ignore_ascii_case(name))
@@ -38,6 +39,7 @@ pub fn check_host_of_page(headers: &HeaderMap, config: &ServerConfig) -> Result<
     // A GET of the page's own origin has no `Origin`, and some browsers let a page replace `User-Agent`. No browser lets
     // it remove `Accept-Language`. Browsers without a window lack that header.
     let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    // The user agents of the common browsers contain `Gecko`, some as `like Gecko`.
     let is_browser = origin.is_some() || headers.contains_key(header::ACCEPT_LANGUAGE) || agent.contains("Gecko");
     if is_browser && !is_safe { check_host(headers, config) } else { Ok(()) }
 }
@@ -59,6 +61,7 @@ pub(crate) fn check_origin(headers: &HeaderMap, config: &ServerConfig) -> Result
     }
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     match (origin.split_once("://"), host) {
+        // The page has the server's own origin, so the response needs no CORS headers.
         (Some((_, authority)), Some(host)) if authority.eq_ignore_ascii_case(host) => Ok(None),
         _ => Err(HttpError::new(403, format!("the origin '{origin}' is not in access.control.allow.origin"))),
     }
@@ -94,6 +97,7 @@ impl Cors {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, self.methods.clone());
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, self.headers.clone());
+        // A page of another origin can read these headers only if the response exposes them.
         for name in ["Retry-After", "Vltava-Cursor"] {
             if headers.contains_key(name) {
                 headers.append(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(name));

@@ -139,11 +139,13 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     }
 }
 
+/// Verifies the request's credentials with the server's `Access`.
 async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
     let connection = Connection::of(&parts.extensions)?;
     let access = &connection.server.access;
     let mut authorization = parts.headers.get(header::AUTHORIZATION).cloned();
     if let Some(value) = &mut authorization {
+        // This hides the value from `Debug` output.
         value.set_sensitive(true);
     }
     let credentials = match (&authorization, connection.certificate.get()) {
@@ -157,6 +159,7 @@ async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
     Ok(Caller { grant: access.authenticate(credentials).await?, address: connection.address, authorization })
 }
 
+/// `None` if the header is malformed, or its scheme is neither Basic nor Bearer.
 fn parse_authorization(value: &HeaderValue) -> Option<Credentials> {
     let (scheme, rest) = value.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -167,6 +170,6 @@ fn parse_authorization(value: &HeaderValue) -> Option<Credentials> {
     }
     let text = String::from_utf8(STANDARD.decode(rest.trim()).ok()?).ok()?;
     let (user, password) = text.split_once(':')?;
-    // SASL/PLAIN separates its fields with NUL.
+    // A password is verified with SASL/PLAIN, which separates its fields with NUL. So neither field may contain one.
     (!text.contains('\0')).then(|| Credentials::Basic { user: user.to_owned(), password: password.to_owned() })
 }

@@ -22,10 +22,12 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 /// decoded size.
 pub(crate) fn decode(mut request: Request<Incoming>) -> Result<Request<Body>, HttpError> {
     let encodings = request.headers().get_all(header::CONTENT_ENCODING).iter();
+    // A value that is not ASCII becomes `?`, which counts as an unknown name.
     let names = encodings.flat_map(|value| value.to_str().unwrap_or("?").split(','));
     let names =
         Vec::from_iter(names.map(str::trim).filter(|name| !name.is_empty() && !name.eq_ignore_ascii_case("identity")));
     match names[..] {
+        // Only a body with gzip as its single encoding goes on to the decoder below.
         [name] if is_gzip(name) && !request.body().is_end_stream() => {}
         // Some clients put a character set there. Jetty ignores names that it does not know.
         _ if request.body().is_end_stream() || !names.iter().any(|name| is_compression(name)) => {
@@ -53,6 +55,7 @@ fn is_compression(name: &str) -> bool {
 
 struct Decoder {
     body: Incoming,
+    /// The compressed bytes that have arrived and are not decoded yet.
     input: Bytes,
     gzip: MultiGzDecoder<Vec<u8>>,
     has_ended: bool,
@@ -60,17 +63,20 @@ struct Decoder {
 
 impl Decoder {
     /// The next part of the plain body. One write to the decoder yields a few times 32 KiB at most.
+    /// Returns the decoder too, as the next state of `try_unfold`, or `None` at the end of the body.
     async fn next(mut self) -> io::Result<Option<(Bytes, Decoder)>> {
         let invalid = |error: io::Error| io::Error::other(format!("it is not valid gzip: {error}"));
         while self.gzip.get_ref().is_empty() && !self.has_ended {
             if !self.input.is_empty() {
                 let used = self.gzip.write(&self.input).map_err(invalid)?;
+                // The decoder accepts no more input, so the loop would never end.
                 if used == 0 {
                     return Err(invalid(io::ErrorKind::WriteZero.into()));
                 }
                 self.input.advance(used);
                 self.gzip.flush().map_err(invalid)?;
             } else if let Some(frame) = self.body.frame().await {
+                // A frame without data, which has trailers, counts as empty.
                 self.input = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
             } else {
                 self.gzip.try_finish().map_err(invalid)?;
@@ -88,14 +94,15 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     values.flat_map(|value| value.split(',')).any(|item| {
         let (name, weight) = item.split_once(';').unwrap_or((item, ""));
         let weight = weight.trim().strip_prefix("q=").and_then(|number| number.parse::<f32>().ok());
+        // The weight `q=0` means that the client rejects the encoding.
         is_gzip(name.trim()) && weight.is_none_or(|weight| weight > 0.0)
     })
 }
 
 /// Compresses a response of known length. A stream stays as it is, because its parts must not wait for each other.
 pub(crate) async fn encode(response: Response) -> Result<Response, HttpError> {
-    let is_small = response.body().size_hint().exact().is_none_or(|bytes| bytes < MIN_BYTES);
-    if is_small || response.headers().contains_key(header::CONTENT_ENCODING) {
+    let is_small_or_stream = response.body().size_hint().exact().is_none_or(|bytes| bytes < MIN_BYTES);
+    if is_small_or_stream || response.headers().contains_key(header::CONTENT_ENCODING) {
         return Ok(response);
     }
 

@@ -142,13 +142,16 @@ impl ServerConfig {
             .any(|listener| listener.is_https)
             .then(|| ServerTls::from_properties(properties))
             .transpose()?;
+
         let mut limits = Limits::default();
         limits.max_connections = positive(properties, "http.max.connections")?.unwrap_or(limits.max_connections);
         limits.max_body_bytes = positive(properties, "http.max.request.bytes")?.unwrap_or(limits.max_body_bytes);
+        // The memory for all bodies must fit at least one body of the maximum size.
         limits.max_buffered_bytes = limits.max_buffered_bytes.max(limits.max_body_bytes);
         if let Some(millis) = positive(properties, "http.idle.timeout.ms")? {
             limits.idle_timeout = Duration::from_millis(millis as u64);
         }
+
         let mut cors = Cors::default();
         cors.methods = header_value(properties, "access.control.allow.methods")?.unwrap_or(cors.methods);
         cors.headers = header_value(properties, "access.control.allow.headers")?.unwrap_or(cors.headers);
@@ -187,6 +190,7 @@ fn header_value(properties: &Properties, key: &str) -> Result<Option<HeaderValue
     text.parse().map(Some).map_err(|_| ConfigError(format!("`{key}` cannot be `{text}`: expected a list of names")))
 }
 
+/// The key's value as a number from 1 to `i32::MAX`. `None` if the key is not set.
 fn positive(properties: &Properties, key: &str) -> Result<Option<usize>, ConfigError> {
     let Some(text) = properties.get(key) else { return Ok(None) };
     match text.trim().parse::<i32>() {

@@ -42,11 +42,14 @@ type Established = (Box<dyn Stream>, Option<tls::PeerWatch>);
 pub(crate) struct Connection {
     pub(crate) server: Arc<Shared>,
     pub(crate) address: IpAddr,
+    /// The principal of the client's certificate, which the TLS handshake sets.
     pub(crate) certificate: OnceLock<Principal>,
     /// The tracker of the response that is being written.
+    /// A service adds one to a response to learn whether that response reaches the client.
     pub(crate) sending: Mutex<Option<Tracker>>,
     /// The last tracked response, from its last byte until the next request.
     pub(crate) sent: Mutex<Option<Delivery>>,
+    /// Whether `Host` must name this machine, which protects an unauthenticated listener from DNS rebinding.
     checks_host: bool,
     idle_since_ms: AtomicU64,
 }
@@ -84,6 +87,7 @@ impl Connection {
         let timeout = self.server.config.limits.idle_timeout;
         loop {
             let idle = self.idle_since().map(|since| self.server.started.elapsed().saturating_sub(since));
+            // While a handler runs, the idle time counts as zero, so the next check comes after a whole timeout.
             match timeout.checked_sub(idle.unwrap_or_default()) {
                 Some(left) => tokio::time::sleep(left).await,
                 None => return,
@@ -92,6 +96,8 @@ impl Connection {
     }
 }
 
+/// Serves a connection's requests until the client leaves, the connection is idle for too long, the client's
+/// certificate is revoked, or the server stops.
 pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_https: bool) {
     // Without it a response is only slower.
     let _ = socket.set_nodelay(true);
@@ -99,6 +105,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     let mut timed_out = pin!(connection.timed_out());
     let mut stopping = pin!(connection.server.stopping.cancelled());
     let revoked = CancellationToken::new();
+    // `_watch` must live as long as the connection, because it reports the revocation of the certificate.
     let (stream, _watch): Established = match is_https {
         false => (Box::new(socket), None),
         true => tokio::select! {
@@ -111,6 +118,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
             () = &mut stopping => return,
         },
     };
+
     let service = service_fn(|request| respond(connection.clone(), request));
     let max_header_bytes = connection.server.config.limits.max_header_bytes.max(MIN_HEADER_BYTES);
     let requests = http1::Builder::new().max_buf_size(max_header_bytes).serve_connection(TokioIo::new(stream), service);
@@ -121,17 +129,20 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
         () = revoked.cancelled() => return,
         () = &mut stopping => requests.as_mut().graceful_shutdown(),
     }
+    // The server stops, and a running request may finish first.
     // An error here means that the client has left.
     let _ = requests.await;
 }
 
 /// Cancels `revoked` if the client's certificate is revoked later.
+/// Returns `None` if the handshake fails.
 async fn handshake(connection: &Connection, socket: TrackedSocket, revoked: CancellationToken) -> Option<Established> {
     let tls = connection.server.config.tls.as_ref()?;
     let stream = TlsAcceptor::from(tls.config.now()).accept(socket).await;
     let stream =
         stream.inspect_err(|error| tracing::debug!(client = %connection.address, %error, "TLS handshake failed"));
     let stream = stream.ok()?;
+    // The second part of the stream is the TLS session. The first certificate of the chain is the client's own.
     let chain = stream.get_ref().1.peer_certificates();
     let certificate = chain.and_then(|chain| chain.first());
     if let Some(principal) = certificate.and_then(|certificate| tls.principal(certificate)) {
@@ -141,15 +152,20 @@ async fn handshake(connection: &Connection, socket: TrackedSocket, revoked: Canc
     Some((Box::new(stream), watch))
 }
 
+/// Handles one request. The connection does not count as idle meanwhile, and a panic of the handler becomes a 500.
 async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
     connection.idle_since_ms.store(BUSY, Ordering::Relaxed);
     // A pipelined request can arrive before the previous response is acknowledged. That response stays tracked.
+    // `try_settle` checks for the client's TCP acknowledgement, and returns `Written` while there is none.
     drop(lock(&connection.sent).take_if(|sent| sent.try_settle() != Outcome::Written));
+
     let outcome = AssertUnwindSafe(route(&connection, request)).catch_unwind().await;
     let outcome = outcome.unwrap_or_else(|_| Err(HttpError::new(500, "internal error; see the server's log")));
     let mut response = outcome.into_response();
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     connection.restart_idle_time();
+
+    // Only a response of known length can be tracked. The socket reports its outcome once it has flushed it.
     if response.body().size_hint().exact().is_some() {
         if let Some(tracker) = response.extensions_mut().remove() {
             *lock(&connection.sending) = Some(tracker);
@@ -169,12 +185,15 @@ pub fn client_address(extensions: &Extensions) -> Option<IpAddr> {
     Connection::of(extensions).ok().map(|connection| connection.address)
 }
 
+/// Applies the checks against foreign web pages and the CORS rules, and passes the request to the service's router.
 async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> Result<Response, HttpError> {
     let server = &connection.server;
     if connection.checks_host {
         browser::check_host(request.headers(), &server.config)?;
     }
+    // `origin` is set only for a page of another origin that the configuration allows.
     let origin = browser::check_origin(request.headers(), &server.config)?;
+    // `OPTIONS` from such a page is a CORS preflight, whose response needs only the headers that are added below.
     let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
         StatusCode::NO_CONTENT.into_response()
     } else if origin.is_some() && !server.config.cors.allows(request.method()) {
@@ -190,9 +209,11 @@ async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> 
     Ok(response)
 }
 
+/// Calls the service's router, and handles gzip in both directions.
 async fn call_router(server: &Shared, request: Request<Incoming>) -> Result<Response, HttpError> {
     let compresses = server.config.compresses && compression::accepts_gzip(request.headers());
     let request = compression::decode(request)?;
+    // The router's error type is `Infallible`.
     let Ok(response) = TowerToHyperService::new(server.router.clone()).call(request).await;
     let response = with_json_error(response);
     if compresses { Box::pin(compression::encode(response)).await } else { Ok(response) }
@@ -202,12 +223,13 @@ async fn call_router(server: &Shared, request: Request<Incoming>) -> Result<Resp
 fn with_json_error(response: Response) -> Response {
     let status = response.status();
     let content_type = response.headers().get(header::CONTENT_TYPE);
-    let is_routers = match status {
+    // axum's own errors have no body, or one of plain text. Those of the handlers are JSON.
+    let is_router_error = match status {
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => content_type.is_none(),
         StatusCode::BAD_REQUEST => content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain")),
         _ => false,
     };
-    if !is_routers {
+    if !is_router_error {
         return response;
     }
     let mut error = HttpError::new(status.as_u16().into(), format!("HTTP {status}")).into_response();

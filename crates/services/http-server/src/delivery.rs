@@ -56,6 +56,7 @@ struct Probe {
     socket: std::net::TcpStream,
     /// The bytes that were written after the response, such as TLS's `close_notify`.
     later_bytes: usize,
+    /// The server has sent its FIN.
     is_shut_down: bool,
     /// The client has sent data or closed its side since the response was written.
     has_reacted: bool,
@@ -66,13 +67,16 @@ struct Probe {
 }
 
 impl Probe {
+    /// What the kernel's state of the socket shows about the response at this moment.
     fn outcome(&self) -> Outcome {
         // After a shutdown, an orderly close also leaves the socket without a peer.
         let is_reset = match self.is_shut_down {
             true => !matches!(self.socket.take_error(), Ok(None)),
             false => self.socket.peer_addr().is_err(),
         };
+        // Where the system does not report this number, the response counts as acknowledged.
         let unacknowledged = runtime::socket::unacknowledged_bytes(&self.socket).unwrap_or(0);
+        // The later bytes are no part of the response. Neither is the FIN, which counts as one byte.
         let is_acknowledged = unacknowledged <= self.later_bytes + usize::from(self.is_shut_down);
         match is_reset {
             true if self.ignores_reset => Outcome::Received,
@@ -86,6 +90,7 @@ impl Probe {
     /// A reset acknowledges nothing. So a client that reads a response and resets the connection at once may never send
     /// the acknowledgement that it has delayed. One that has closed its side before would have sent it with its FIN.
     fn reset_may_precede_ack(&self) -> bool {
+        // A socket reports `BrokenPipe` for a reset that has followed the client's FIN.
         let is_closed = |error: io::Error| error.kind() == io::ErrorKind::BrokenPipe;
         let had_closed = self.has_reacted || self.socket.take_error().ok().flatten().is_some_and(is_closed);
         !had_closed && Instant::now() < self.ack_due_at && runtime::socket::may_await_delayed_ack(&self.socket)
@@ -109,6 +114,7 @@ impl Delivery {
         self.set(&mut lock(&self.0.probe), outcome);
     }
 
+    /// Does the work of `report` for a caller that holds the probe's lock. Any outcome but `Written` closes the probe.
     fn set(&self, probe: &mut Option<Probe>, outcome: Outcome) {
         if matches!(*self.0.outcome.borrow(), Outcome::Sending | Outcome::Written) {
             self.0.outcome.send_replace(outcome);
@@ -144,6 +150,7 @@ impl Delivery {
     }
 
     /// Records a reset, or else passes the probe and its current outcome to `change`.
+    /// Does nothing if there is no probe, or if the sending side is shut down.
     fn update(&self, change: impl FnOnce(&mut Probe, Outcome)) {
         let mut probe = lock(&self.0.probe);
         match probe.as_mut().filter(|probe| !probe.is_shut_down).map(|probe| (probe.outcome(), probe)) {
@@ -163,6 +170,7 @@ impl Delivery {
 #[derive(Clone, Debug)]
 pub struct Tracker(Arc<Tracked>);
 
+/// The last clone of a tracker drops this, which reports a response that was never written as lost.
 #[derive(Debug)]
 struct Tracked(Delivery);
 
@@ -194,10 +202,13 @@ impl TrackedSocket {
         TrackedSocket { socket, connection, has_written: false, is_interactive: false }
     }
 
+    /// Runs `write` on the socket. If a tracked response awaits its outcome, its probe notes that bytes follow it.
     fn write(&mut self, write: impl FnOnce(Pin<&mut TcpStream>) -> Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.has_written = true;
         let Some(sent) = lock(&self.connection.sent).clone() else { return write(Pin::new(&mut self.socket)) };
         // A client that has reacted without acknowledging the response had given up before it arrived.
+        // A reset then still means a loss. In the other cases, it may only mean that the client left these bytes
+        // unread.
         sent.update(|probe, outcome| probe.ignores_reset |= !probe.has_reacted || outcome == Outcome::Received);
         let written = ready!(write(Pin::new(&mut self.socket)))?;
         sent.update(|probe, _| probe.later_bytes += written);
@@ -207,6 +218,7 @@ impl TrackedSocket {
 
 impl Drop for TrackedSocket {
     fn drop(&mut self) {
+        // Dropping the tracker reports a response that is still being written as lost.
         drop(lock(&self.connection.sending).take());
         lock(&self.connection.sent).take().inspect(Delivery::shut_down);
     }
@@ -217,6 +229,7 @@ impl AsyncRead for TrackedSocket {
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
         self.is_interactive = self.has_written;
         if let Some(sent) = &*lock(&self.connection.sent) {
+            // A read that completes has found data, the client's FIN or an error. Each of them is a reaction.
             sent.update(|probe, _| probe.has_reacted = true);
         }
         Poll::Ready(result)
@@ -241,6 +254,7 @@ impl AsyncWrite for TrackedSocket {
     }
 
     /// hyper buffers a response of known length as a whole, and flushes the socket when its buffer is empty.
+    /// So a completed flush means that the tracked response is written, and its probe starts here.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
         let sending = lock(&self.connection.sending).take();
@@ -251,6 +265,7 @@ impl AsyncWrite for TrackedSocket {
             let delivery = &tracked.0;
             let socket = socket.into();
             let mut probe = lock(&delivery.0.probe);
+            // `settle` may already have timed out and reported a loss, which needs no probe.
             if *delivery.0.outcome.borrow() == Outcome::Sending {
                 *probe = Some(Probe {
                     socket,

@@ -28,6 +28,7 @@ impl ServerTls {
         let keys = Keys::of(properties);
         let client_auth = keys.client_auth()?;
         let own = properties.clone();
+        // `ReloadingServer` calls this closure again whenever one of the files that it has read changes.
         let config = ReloadingServer::open(&OsFiles, move |files| Keys::of(&own).load(files).map_err(|error| error.0));
         let config = config.map_err(ConfigError)?;
         let rules = MappingRules::parse(keys.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
@@ -47,6 +48,7 @@ impl ServerTls {
 
     /// The principal of a verified certificate, unless no mapping rule matches its subject.
     pub(crate) fn principal(&self, certificate: &[u8]) -> Option<Principal> {
+        // `subject` is the certificate's distinguished name, and the rules map that to a user name.
         Some(Principal::user(&self.rules.apply(&tls::subject(certificate)?)?))
     }
 }
@@ -62,15 +64,19 @@ pub fn peer_tls(
 }
 
 /// Makes the process enforce the revocation lists that these keys name, for as long as the result exists.
+/// Returns `None` if no list is configured.
 pub fn revocation_file(properties: &Properties) -> Result<Option<RevocationFile>, ConfigError> {
     let keys = Keys::of(properties);
     let Some(location) = keys.value(tls::CRL_LOCATION) else { return Ok(None) };
+    // The trust store is optional here, so one that is missing or unreadable counts as empty.
     let trusted = keys.roots(&Files::new(&OsFiles)).unwrap_or_default();
     RevocationFile::open(&OsFiles, location, trusted).map(Some).map_err(ConfigError)
 }
 
+/// Looks up `ssl.*` settings under the prefixes that the module's description names.
 struct Keys<'a> {
     properties: &'a Properties,
+    /// `PREFIX` if any key has it, and otherwise empty.
     prefix: &'static str,
 }
 
@@ -110,6 +116,7 @@ impl<'a> Keys<'a> {
     /// Confluent's services write `ssl.client.authentication=REQUIRED` or `ssl.client.auth=true`.
     fn client_auth(&self) -> Result<ClientAuth, ConfigError> {
         let key = ["ssl.client.authentication", "ssl.client.auth"].into_iter().filter(|key| self.get(key).is_some());
+        // If both are set, one with the override prefix wins, and otherwise the first. `false` sorts first.
         let key = key.min_by_key(|key| !self.name(key).starts_with(OVERRIDE_PREFIX));
         let Some(key) = key else { return Ok(ClientAuth::None) };
         match self.get(key).unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -119,6 +126,7 @@ impl<'a> Keys<'a> {
         }
     }
 
+    /// The TLS versions and cipher suites that the keys enable.
     fn choice(&self) -> Result<Choice, ConfigError> {
         let protocols = split_list(self.get("ssl.enabled.protocols").unwrap_or("TLSv1.2,TLSv1.3"));
         let ciphers = split_list(self.get("ssl.cipher.suites").unwrap_or_default());
@@ -152,6 +160,7 @@ impl<'a> Keys<'a> {
         file.map_or_else(|| self.name("ssl.keystore.certificate.chain"), str::to_owned)
     }
 
+    /// The listener's private key and certificate chain, from the inline PEM keys or else from the key store.
     fn identity(&self, files: &Files) -> Result<Identity, ConfigError> {
         let key_password = self.get("ssl.key.password");
         if let Some((key, chain)) = self.inline_identity() {
@@ -163,6 +172,7 @@ impl<'a> Keys<'a> {
         identity.map_err(|error| self.error("ssl.keystore.location", &error))
     }
 
+    /// The trusted CA certificates, from the inline PEM key or else from the trust store.
     fn roots(&self, files: &Files) -> Result<Roots, ConfigError> {
         if let Some(text) = self.get("ssl.truststore.certificates") {
             let roots = store::roots_of_pem(text.as_bytes());
@@ -173,6 +183,8 @@ impl<'a> Keys<'a> {
         roots.map_err(|error| self.error("ssl.truststore.location", &error))
     }
 
+    /// Reads the file of the store whose keys start with `name`. `need` explains in the error why its location must be
+    /// set.
     fn store(&self, files: &Files, name: &str, need: &str) -> Result<(Vec<u8>, StoreKind), ConfigError> {
         let location_key = format!("{name}.location");
         let type_key = format!("{name}.type");

@@ -102,6 +102,7 @@ impl<S: Sync> FromRequest<S> for Body {
     }
 }
 
+/// Reads a whole body within the limits on its size, on the memory of all bodies, and on time.
 async fn read_body(request: Request) -> Result<Body, HttpError> {
     if request.body().is_end_stream() {
         return Ok(Body::default());
@@ -111,6 +112,7 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
     let limit = server.config.limits.max_body_bytes;
     let too_large = || HttpError::new(413, format!("the request body exceeds {limit} bytes (http.max.request.bytes)"));
     let mut body = request.into_body();
+    // The lower bound is the `Content-Length`, so such a request is rejected before its body is read.
     if body.size_hint().lower() > limit as u64 {
         return Err(too_large());
     }
@@ -120,11 +122,13 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
         let mut memory = None::<OwnedSemaphorePermit>;
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| HttpError::new(400, format!("cannot read the request body: {error}")))?;
+            // A frame without data has trailers.
             let Some(data) = frame.data_ref() else { continue };
             if bytes.len() + data.len() > limit {
                 return Err(too_large());
             }
             // Waiting here could deadlock bodies that each hold a part of the memory.
+            // Each permit stands for one byte.
             let more = server.body_memory.clone().try_acquire_many_owned(data.len() as u32);
             let more = more.map_err(|_| HttpError::new(503, "too many large requests are in progress; retry later"))?;
             match &mut memory {

@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) config: ServerConfig,
     pub(crate) router: Router,
     pub(crate) access: Arc<dyn Access>,
+    /// One permit for each byte that the request bodies of all connections may have in memory.
     pub(crate) body_memory: Arc<Semaphore>,
     /// Idle times count from here, on the same clock as their timers.
     pub(crate) started: Instant,
@@ -87,6 +88,7 @@ impl Server {
             let failed = |cause| BindError { url: listener.url(), cause };
             let port = Port::open(&listener.host, listener.port, BACKLOG).await.map_err(failed)?;
             let address = port.address().map_err(failed)?;
+            // The configuration may have port 0, for which the system has chosen a free one.
             listener.port = address.port();
             ports.push((port, address));
         }
@@ -111,6 +113,7 @@ impl Server {
     }
 }
 
+/// Accepts connections on all listeners until the server stops, and then waits for the running requests.
 async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
     let mut open: Vec<(Arc<Connection>, AbortOnDropHandle<()>)> = Vec::new();
     loop {
@@ -127,16 +130,21 @@ async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
                 open.iter().enumerate().filter_map(|(index, (connection, _))| Some((connection.idle_since()?, index)));
             // If every connection runs a handler, the new one is closed instead.
             let Some((_, longest_idle)) = idle.min() else { continue };
+            // Dropping the handle aborts the connection's task, which closes its socket.
             drop(open.remove(longest_idle));
         }
 
-        let is_open = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
-        let checks_host = is_open && !shared.config.leaves_host_to_service;
+        // A web page can reach a loopback listener by DNS rebinding. Without authentication, only the check of the
+        // `Host` header stops that.
+        let is_open_loopback = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
+        let checks_host = is_open_loopback && !shared.config.leaves_host_to_service;
+        // `to_canonical` turns an IPv4-mapped IPv6 address into the IPv4 address, as the host of an ACL has it.
         let connection = Arc::new(Connection::new(shared.clone(), peer.ip().to_canonical(), checks_host));
         let task = tokio::spawn(connection::serve(connection.clone(), stream, shared.config.listeners[index].is_https));
         open.push((connection, AbortOnDropHandle::new(task)));
     }
 
+    // Closing the listeners first rejects new clients while the running requests finish.
     drop(ports);
     let finished = futures_util::future::join_all(open.into_iter().map(|(_, task)| task));
     if tokio::time::timeout(shared.config.limits.stop_timeout, finished).await.is_err() {

@@ -53,6 +53,7 @@ impl Selection {
         self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(topic))
     }
 
+    /// Whether another service of this node, such as Connect, keeps its state in the topic.
     pub(crate) fn is_of_own_service(&self, topic: &str) -> bool {
         self.service_topics.iter().any(|name| name == topic)
     }
@@ -79,6 +80,8 @@ pub(crate) struct StoreKeys {
 }
 
 impl StoreKeys {
+    /// The settings for the store at `url`. They are parsed as a broker's `vltava.store.*` keys, so an error's key
+    /// names are translated back.
     pub(crate) fn config(&self, url: &str) -> Result<StoreConfig, ConfigError> {
         let pairs = self.others.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain([("url", url)]);
         let pairs = pairs.map(|(key, value)| (format!("vltava.store.{key}"), value.to_owned())).collect();
@@ -104,6 +107,7 @@ pub struct TablesConfig {
     pub(crate) store: StoreKeys,
     pub(crate) catalog: Option<ExternalCatalog>,
     pub(crate) registry: Option<ClientOptions>,
+    /// The text that Debezium sends in place of a large value that an update has not changed.
     pub(crate) placeholder: String,
     pub(crate) buffer_bytes: usize,
     /// The resident size above which freed memory is returned at once. `None` in a node, whose broker decides that.
@@ -159,6 +163,7 @@ impl TablesConfig {
         let mut keys = Keys(properties.clone());
 
         // The client shares `ssl.*` with the listeners.
+        // So those keys stay for the client, and the other HTTP keys are left to `HttpSettings`.
         keys.0.retain(|key, _| !is_http_key(key) || key.starts_with("ssl."));
         let namespace = keys.text("namespace").unwrap_or_default();
         if !namespace.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)) {
@@ -178,6 +183,7 @@ impl TablesConfig {
         let registry = keys.registry()?;
         let maintenance = keys.maintenance()?;
         let group = keys.text("group.id").unwrap_or_default();
+        // The second argument of `number` is the minimum. The defaults are in `KEYS`, the table of the service's keys.
         let session_timeout = Duration::from_millis(keys.number::<u32>("session.timeout.ms", 1000)?.into());
         let placeholder = keys.text("unavailable.value.placeholder").unwrap_or_default();
         let buffer_bytes = keys.number("buffer.memory", 65_536)?;
@@ -207,6 +213,7 @@ impl TablesConfig {
 }
 
 /// The registry's client ignores unknown keys, and uses its URL only when a record needs a schema.
+/// So this returns a warning for an unknown key or a malformed URL, which would otherwise go unnoticed at the start.
 fn registry_warning(key: &str, value: &str) -> Option<String> {
     let name = key.strip_prefix("schema.registry.").filter(|name| !name.starts_with("ssl."))?;
     if !REGISTRY_KEYS.contains(&name) {
@@ -225,6 +232,7 @@ fn registry_warning(key: &str, value: &str) -> Option<String> {
 struct Keys(Properties);
 
 impl Keys {
+    /// Takes a key's value. If that is missing or empty, it returns the default from `KEYS`, if there is one.
     fn text(&mut self, name: &str) -> Option<String> {
         self.0
             .remove(name)
@@ -245,18 +253,22 @@ impl Keys {
             .map_err(|_| ConfigError(format!("`{name}` cannot be `{text}`: expected true or false")))
     }
 
+    /// Takes all keys with this prefix, and returns them without it.
     fn with_prefix(&mut self, prefix: &str) -> Properties {
         let taken = self.0.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect()
     }
 
+    /// Takes the pattern `topics`, and the defaults `table.*` of the topic keys.
     fn selection(&mut self) -> Result<Selection, ConfigError> {
+        // The pattern must match a whole name. It is compiled alone first, so that `a)|(b` cannot escape the anchors.
         let whole = |pattern: String| Regex::new(&pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
         let pattern = self.text("topics").map(whole).transpose();
         let pattern = pattern.map_err(|error| ConfigError(format!("`topics` is no regular expression: {error}")))?;
         let defaults = self.with_prefix("table.");
         for (name, value) in &defaults {
             let key = format!("{PREFIX}{name}");
+            // `enable` is a valid topic key, but has no default here, because the pattern selects the topics.
             if name == "enable" || ::config::find(Scope::Topic, &key).is_none() {
                 let hint = if name.starts_with("enable") { "; `topics` selects the topics" } else { "" };
                 return Err(ConfigError(format!("the key `table.{name}` is unknown{hint}")));
@@ -267,16 +279,19 @@ impl Keys {
         Ok(Selection { pattern, service_topics: Vec::new(), defaults })
     }
 
+    /// Takes the keys `store.*`. They override `cluster`, the keys of the node's own store.
     fn store(&mut self, cluster: Vec<(String, String)>) -> Result<StoreKeys, ConfigError> {
         const CREDENTIALS: [&str; 3] = ["access.key.id", "secret.access.key", "session.token"];
         let own_url = self.text("store.url");
         let own = self.with_prefix("store.");
         let mut others = Properties::from_iter(cluster);
+
         if let Some(key) = own.keys().find(|key| {
             !key.starts_with("option.") && ::config::find(Scope::Broker, &format!("vltava.store.{key}")).is_none()
         }) {
             return Err(ConfigError(format!("the key `store.{key}` is unknown")));
         }
+
         let cluster_url = others.remove("url").filter(|url| !url.is_empty());
         // The cluster's credentials are neither mixed with others nor sent to another server.
         if CREDENTIALS
@@ -286,13 +301,17 @@ impl Keys {
         {
             others.retain(|key, _| !CREDENTIALS.contains(&key.as_str()));
         }
+
         others.extend(own);
+        // Without a URL of its own, the service uses a directory in the cluster's store.
         let home = own_url.map(|url| (url, None)).or(cluster_url.clone().map(|url| (url, Some(TABLES_DIRECTORY))));
         let keys = StoreKeys { home, cluster_url, others };
+        // This only validates the keys, so that a mistake fails at the start.
         keys.home.as_ref().map(|(url, _)| keys.config(url)).transpose()?;
         Ok(keys)
     }
 
+    /// Takes the keys `catalog.*`. `None` means the built-in catalog.
     fn catalog(&mut self) -> Result<Option<ExternalCatalog>, ConfigError> {
         let Some(uri) = self.text("catalog.uri") else { return Ok(None) };
         let options = RestOptions {
@@ -319,6 +338,7 @@ impl Keys {
         Ok(Some(ExternalCatalog { options, tls, signing: self.flag("catalog.rest.sigv4-enabled")?.then_some(signing) }))
     }
 
+    /// Takes the keys `schema.registry.*`. `None` if they have no URL.
     fn registry(&mut self) -> Result<Option<ClientOptions>, ConfigError> {
         let keys: Properties = self.0.extract_if(.., |key, _| key.starts_with("schema.registry.")).collect();
         let pairs = REGISTRY_DEFAULTS.into_iter().chain(keys.iter().map(|(key, value)| (key.as_str(), value.as_str())));
@@ -344,6 +364,7 @@ impl Keys {
     }
 
     /// Takes all remaining keys as those of the Kafka client.
+    /// Also returns a warning for each key that the client does not know.
     fn consumer(mut self) -> Result<(ConsumerConfig, Vec<String>), ConfigError> {
         let servers = self.text("bootstrap.servers").unwrap_or_default();
         self.0.insert("bootstrap.servers".to_owned(), servers);
@@ -352,12 +373,15 @@ impl Keys {
         }
         let (mut consumer, warnings) =
             ConsumerConfig::from_properties(self.0).map_err(|error| ConfigError(error.to_string()))?;
+        // A table has only committed records, and stores its offsets itself. A missing offset must fail instead of
+        // skipping records.
         consumer.isolation_level = IsolationLevel::ReadCommitted;
         consumer.offset_reset = OffsetReset::None;
         consumer.auto_commit = false;
         consumer.allow_auto_create_topics = false;
         let unknown =
             warnings.iter().filter(|warning| matches!(warning, KeyWarning::Unknown { .. })).map(ToString::to_string);
+        // An `ssl.*` key that the client does not know may be one of the listeners.
         Ok((consumer, unknown.filter(|warning| !warning.contains("`ssl.")).collect()))
     }
 }

@@ -25,6 +25,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    /// Whether a request to the object store has failed.
     pub(crate) fn is_of_store(&self) -> bool {
         matches!(self, Error::Table(iceberg::Error::Store(_)))
     }

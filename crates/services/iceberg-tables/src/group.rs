@@ -28,6 +28,8 @@ pub(crate) struct Members {
 }
 
 impl Members {
+    /// Whether this process writes the topic's table, which it does if its member id has the highest hash for the
+    /// topic.
     pub(crate) fn owns(&self, topic: &str) -> bool {
         // All versions of a group's members must compute the same weight.
         let weight = |member: &&String| {
@@ -40,6 +42,7 @@ impl Members {
     }
 }
 
+/// Keeps this process in its group, and publishes the members of each generation.
 pub(crate) async fn run(shared: Arc<Shared>, member: ClassicMember) {
     // A cluster without tables gets no group, and no `__consumer_offsets` for it.
     drop(shared.topics.subscribe().wait_for(|topics| !topics.is_empty()).await);
@@ -56,17 +59,22 @@ pub(crate) async fn run(shared: Arc<Shared>, member: ClassicMember) {
                 is_joined = true;
                 HEARTBEAT_INTERVAL
             }
+            // The process keeps its tables until the rebalance has produced the new list.
             Err(MemberError::Rebalance) => {
                 is_joined = false;
                 Duration::ZERO
             }
+            // The coordinator has removed this member, so it gives up all tables until it has joined again.
             Err(MemberError::Lost(_)) => {
                 shared.members.send_replace(Members::default());
                 is_joined = false;
+                // `expected` returns the back-off without raising a condition.
                 retry.expected()
             }
             Err(error) => {
+                // After a retriable error, a member continues with its heartbeats. After any other, it joins again.
                 is_joined &= matches!(error, MemberError::Retriable(_));
+                // `passing` returns the back-off, and announces the condition only if the failure continues.
                 retry.passing(TABLE_WRITER_STALLED.because(error).key("join its group"))
             }
         };
@@ -74,7 +82,9 @@ pub(crate) async fn run(shared: Arc<Shared>, member: ClassicMember) {
     }
 }
 
+/// Joins the next generation. Each member's assignment is the list of all member ids, one on each line.
 async fn join(member: &ClassicMember) -> Result<Members, MemberError> {
+    // The protocol needs no metadata from the members.
     let joined = member.join(vec![(PROTOCOL, Bytes::new())]).await?;
     // Only the leader gets the members.
     let ids: Vec<String> = joined.members.iter().map(|member| member.member_id.to_string()).collect();

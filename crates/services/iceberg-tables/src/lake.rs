@@ -33,12 +33,14 @@ pub(crate) struct Maintenance {
     pub(crate) orphan_retention_ms: i64,
 }
 
+/// The service's access to the tables: the catalog, the schema registry, and the settings that all tables share.
 pub(crate) struct Lake {
     pub(crate) catalog: Catalog,
     /// With the built-in catalog, the directory of its namespaces.
     pub(crate) root: Option<Files>,
     pub(crate) registry: Option<formats::Decoder>,
     pub(crate) maintenance: Maintenance,
+    /// Recognizes the value that Debezium sends in place of an unchanged large one.
     pub(crate) placeholder: Placeholder,
     pub(crate) state_dir: PathBuf,
     pub(crate) clock: Clock,
@@ -52,6 +54,7 @@ pub(crate) struct TableState {
     /// It is held during a commit, so that the writer and maintenance do not conflict with each other.
     pub(crate) index: tokio::sync::Mutex<KeyIndex>,
     /// The data files whose rows would take too much memory in the current schema. They are merged with no others.
+    /// Such a file lacks columns within lists, each of which would need a null for every element.
     pub(crate) narrow_files: parking_lot::Mutex<HashSet<String>>,
     pub(crate) records: AtomicU64,
     pub(crate) error_records: AtomicU64,
@@ -81,6 +84,7 @@ impl TableState {
         }
     }
 
+    /// Counts a written record. `is_exact` is false if its row has an error.
     #[inline]
     pub(crate) fn count_record(&self, is_exact: bool) {
         self.records.fetch_add(1, Relaxed);
@@ -94,6 +98,8 @@ impl TableState {
         self.committed_ms.store(time_ms, Relaxed);
     }
 
+    /// Updates the lag from the committed progress. The last value stays if that progress or the end of a log is
+    /// unknown.
     pub(crate) fn measure_lag(&self, topic: &Topic) {
         let committed = self.committed.lock();
         if let Some(lag) = committed.as_ref().and_then(|progress| topic.table_lag(Some(progress))) {
@@ -111,6 +117,8 @@ impl Lake {
     }
 
     /// Commits a snapshot if the table still has this version. The snapshot and the table's properties get the progress.
+    /// The progress is the table's offsets in its topic. The commit also expires old snapshots if maintenance is
+    /// enabled.
     pub(crate) async fn commit(&self, table: &Table, change: Change<'_>, progress: Option<&Progress>) -> Result<Table> {
         let summary = progress.map(Progress::entries).unwrap_or_default();
         let expiry = self.maintenance.is_enabled.then_some(self.maintenance.expiry);

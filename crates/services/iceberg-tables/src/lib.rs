@@ -85,6 +85,7 @@ struct Shared {
     config: TablesConfig,
     lake: Arc<Lake>,
     admin: Admin,
+    /// The problems that this process reports to the cluster, such as `table-stalled`.
     conditions: Conditions,
     /// Under which other machines reach this process.
     url: String,
@@ -121,9 +122,11 @@ impl Tables {
         let lake = Arc::new(open_lake(&config, &clock, &random)?);
 
         let client = &config.consumer.client;
+        // This only validates the settings. The engine creates its consumer later, and relies on that check.
         Consumer::new(config.consumer.clone()).map_err(invalid)?;
         let admin = Admin::new(AdminConfig::new(client.clone()).api_timeout(CLUSTER_TIMEOUT)).map_err(invalid)?;
         let link = CoordinatorLink::new(client.clone(), &config.group).map_err(invalid)?;
+        // The session timeout also serves as the rebalance timeout.
         let member = link.classic_member(group::PROTOCOL, config.session_timeout, config.session_timeout);
 
         let access = Arc::new(api::TokenAccess::new(config.http.access()?, lake.clone()));
@@ -131,6 +134,7 @@ impl Tables {
         let url = bound.listeners()[0].advertised(None).url();
 
         let conditions = Conditions::new(&format!("the table writer {url}"), clock, random);
+        // The remedies of the conditions have commands with this URL.
         conditions.set_value("url", &url);
 
         let shared = Arc::new(Shared {
@@ -193,10 +197,13 @@ fn invalid(error: impl std::fmt::Display) -> ConfigError {
     ConfigError(error.to_string())
 }
 
+/// Opens the catalog, the object stores and the registry's client that all tables share.
 fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<Lake, ConfigError> {
     let state_dir = config.state_dir.clone();
+    // A temporary file proves at the start that the directory is writable.
     let usable = Disk::os().create_dir_all_durably(&state_dir).and_then(|()| tempfile::tempfile_in(&state_dir));
     usable.map_err(|error| ConfigError(format!("cannot write to `state.dir` {}: {error}", state_dir.display())))?;
+
     let keys = config.store.clone();
     let open = move |url: &str| {
         Store::open(&keys.config(url).map_err(|error| StoreError::new(ErrorKind::Misconfigured, error.0))?)
@@ -206,15 +213,19 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
         true => open(url).map(|store| store.location()).map_err(invalid),
         false => Ok(url.trim_end_matches('/').to_owned()),
     };
+
+    // The cluster's backup has secrets, so the warehouse, which opens the tables' files, must not access it.
     let backup =
         config.store.cluster_url.as_deref().map(absolute).transpose()?.map(|url| format!("{url}/{BACKUP_DIRECTORY}"));
+    // `home` is the store of the tables. `directory` is set only if that is the cluster's own store.
     let home = config.store.home.as_ref().map(|(url, _)| absolute(url)).transpose()?;
     let directory = config.store.home.as_ref().and_then(|(_, directory)| *directory);
     let root = home.as_ref().map(|home| directory.map_or(home.clone(), |directory| format!("{home}/{directory}")));
     let warehouse =
         Warehouse::new(open, home, Vec::from_iter(backup), state_dir.clone(), clock.clone(), random.clone());
     let warehouse = Arc::new(warehouse);
-    // Readers get access to all of it.
+
+    // The root has the namespace's directory, and the key of the built-in catalog's tokens.
     let root_files = root.as_deref().map(|root| warehouse.files(root)).transpose().map_err(invalid)?;
     let location = root.map(|root| format!("{root}/{}", config.namespace));
     let catalog = match &config.catalog {
@@ -224,6 +235,7 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
         }
         None => Catalog::BuiltIn(BuiltIn::new(warehouse, location.unwrap_or_default()).map_err(invalid)?),
     };
+
     let registry = config.registry.clone().map(formats::client::Client::new).transpose().map_err(invalid)?;
     Ok(Lake {
         catalog,
@@ -237,6 +249,7 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
     })
 }
 
+/// Creates the client of an external REST catalog. With `location`, new tables are created below that URL.
 fn open_rest(
     config: &TablesConfig,
     external: &ExternalCatalog,
@@ -249,6 +262,7 @@ fn open_rest(
     let http = http_client::Builder::new(tls).connect_timeout(CATALOG_CONNECT_TIMEOUT).timeout(CATALOG_TIMEOUT);
     let signer = match &external.signing {
         Some((service, region)) => {
+            // The signer needs only the store's AWS credentials and region, so the bucket's name is a dummy.
             Some(Signer::new(&config.store.config("s3://any")?, service, region.as_deref()).map_err(invalid)?)
         }
         None => None,

@@ -15,6 +15,7 @@ pub(crate) const ADOPTED_PROPERTY: &str = "vltava.last-adopted-field-id";
 /// The table property which says that such a table had rows.
 pub(crate) const ADOPTED_ROWS_PROPERTY: &str = "vltava.adopted-rows";
 
+/// Whether the table may have rows. A snapshot without a row count is taken to have some.
 pub(crate) fn has_rows(table: &Table) -> bool {
     table.metadata.snapshot().is_some_and(|snapshot| snapshot.count("total-records") != Some(0))
 }
@@ -112,6 +113,7 @@ impl Options {
             columns: DeclaredColumn::parse_list(text("columns")).unwrap_or_default(),
             partition_by: PartitionBy::parse_list(text("partition.by")).unwrap_or_default(),
             commit_interval: Duration::from_millis(text("commit.interval.ms").parse().unwrap_or(u64::from(u32::MAX))),
+            // A negative value means that rows are kept forever.
             retention_ms: text("retention.ms").parse().ok().filter(|retention| *retention >= 0),
         }
     }
@@ -122,6 +124,7 @@ impl Options {
     }
 
     /// An upsert can hit a row of any age, so the records' timestamps would only spread its deletes.
+    /// So an upsert table leaves out the items with an empty path, which stand for the record's timestamp.
     pub(crate) fn partition_by(&self, mode: Mode) -> impl Iterator<Item = &PartitionBy> {
         self.partition_by.iter().filter(move |item| mode == Mode::Append || !item.path.is_empty())
     }

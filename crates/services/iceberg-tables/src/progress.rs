@@ -1,4 +1,8 @@
 //! How far a table has read its topic. It is committed together with the rows, which makes the writes exactly once.
+//!
+//! An "obstacle" stops a table until an operator resumes it. A "difference" does not: it says why the table may no
+//! longer match its topic. A "reset" is a `rebuild` or an `empty`, and a mirror's "switch" makes the standby cluster
+//! the primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,6 +123,7 @@ impl Doubts {
         self.gaps.is_empty() && self.late_ms.is_none()
     }
 
+    /// Notes a partition that may have lost a tombstone. A gap that was likely once stays likely.
     pub(crate) fn add_gap(&mut self, partition: i32, is_likely: bool) {
         let is_new = self.gaps.insert(partition);
         if is_likely {
@@ -180,6 +185,7 @@ impl Progress {
     pub(crate) fn rebuilding(&self, topic: &Topic, now_ms: i64) -> Progress {
         let ends = topic.ends();
         let mut rebuilding = Progress::initial(topic, now_ms);
+        // The offsets of an earlier `empty` apply only to the same topic.
         for (partition, offset) in self.emptied_below.iter().filter(|_| topic.has_id(&self.topic_id)) {
             // After a truncation, the offset is one of another log.
             if ends.get(partition).is_some_and(|end| offset <= end) {
@@ -192,11 +198,14 @@ impl Progress {
     }
 
     /// The progress of the current snapshot. After a rollback, that is not the latest one.
+    /// `None` if the service has never committed to the table.
     pub(crate) fn of(table: &Table) -> Result<Option<Progress>> {
         let in_snapshot = table.metadata.ancestors().find_map(|snapshot| snapshot.summary.get(KEY));
         let parsed = in_snapshot.or(table.metadata.properties.get(KEY)).map(|text| serde_json::from_str(text));
         let corrupt = |error| Error::Stopped(format!("the table's {KEY} is corrupt: {error}"));
         let Some(mut progress): Option<Progress> = parsed.transpose().map_err(corrupt)? else { return Ok(None) };
+        // No ancestor has a progress, so this one is from the property. If a later snapshot has one, the table was
+        // rolled back, and the property is ahead of its rows.
         if in_snapshot.is_none() {
             let current = table.metadata.snapshot().map_or(0, |snapshot| snapshot.sequence_number);
             if table
@@ -227,10 +236,12 @@ impl Progress {
     /// Looks for another engine's change of rows in the snapshots that `is_edited` does not cover.
     fn finds_edit(&self, table: &Table) -> bool {
         let is_own = |snapshot: &Snapshot| snapshot.summary.contains_key(KEY);
+        // An own snapshot with `is_edited` accounts for all before it. Without that field, only a reset does.
         let is_covered = |snapshot: &Snapshot| {
             let may_be_reset = self.was_reset && snapshot.count("total-records") == Some(0);
             is_own(snapshot) && (self.is_edited.is_some() || may_be_reset)
         };
+        // Iceberg's operation `replace` rewrites files without changing rows, as a compaction does.
         let keeps_rows =
             |snapshot: &Snapshot| snapshot.summary.get("operation").is_some_and(|operation| operation == "replace");
         table
@@ -245,6 +256,7 @@ impl Progress {
         if self.is_edited == Some(true) {
             return Some("another engine has deleted, updated or inserted rows");
         }
+        // `tombstone_retention_ms` is set exactly if the topic is compacted.
         let has_old_keys = !self.key_names.is_empty() || self.key_types.compares_values;
         (has_old_keys && topic.tombstone_retention_ms.is_some()).then_some(
             "a key column was renamed or retyped, and compaction keeps the old keys' records after their deletes",
@@ -285,9 +297,11 @@ impl Progress {
 
     /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
     pub(crate) fn loss(&self, table: &Table, topic: &Topic) -> Option<String> {
+        // Records that `empty` has discarded are not needed for a rebuild.
         let is_trimmed = (0..).zip(&topic.logs).any(|(partition, log)| {
             log.is_some_and(|log| log.start > self.emptied_below.get(&partition).copied().unwrap_or(0))
         });
+        // A placeholder stands in a change event for a large value that an update has not changed.
         let is_compacted = topic.tombstone_retention_ms.is_some();
         let causes = [
             (self.has_adopted_rows(table), "it had rows before the service wrote to it"),
@@ -314,10 +328,12 @@ impl Progress {
                 topic.id, self.topic_id
             ));
         }
+        // `unproven` is a change of the source's columns that the connector could not follow for certain.
         let gap = (0..topic.logs.len()).find_map(|partition| self.obstacle_in(topic, partition));
         gap.or_else(|| self.unproven.as_ref()?.obstacle(&topic.name))
     }
 
+    /// Why a partition cannot continue at the table's position. `None` if it can, or if its log is unknown.
     fn obstacle_in(&self, topic: &Topic, partition: usize) -> Option<String> {
         let log = topic.logs[partition]?;
         let Position(offset, epoch) = self.positions.get(partition).copied().unwrap_or_default();
@@ -328,6 +344,8 @@ impl Progress {
             ));
         }
         // A later leader can report where its log diverges, and the consumer queries it for that.
+        // So the log is gone if the leader's epoch is older than the stored one, or if the log is shorter without a
+        // later epoch.
         let order = log.leader_epoch.zip(epoch).map(|(leader, stored)| leader.cmp(&stored));
         let is_ahead =
             order.is_some_and(|order| order.is_lt()) || (offset > log.end && !order.is_some_and(|order| order.is_gt()));
@@ -337,6 +355,8 @@ impl Progress {
 
     /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
+        // What describes the table's rows and columns is always kept. What refers to offsets or times is kept only for
+        // the same topic.
         let initial = Progress {
             was_resumed: true,
             was_reset: self.was_reset,
@@ -367,6 +387,7 @@ impl Progress {
             },
             false => initial,
         };
+
         for (partition, position) in self.positions.iter().enumerate() {
             if is_same_topic && partition < topic.logs.len() && self.obstacle_in(topic, partition).is_none() {
                 resumed.positions[partition] = *position;
@@ -381,6 +402,8 @@ impl Progress {
     pub(crate) fn keep_rows_below(&mut self, partition: i32, offset: i64) {
         let below = self.lost_below.entry(partition).or_default();
         *below = offset.max(*below);
+        // The bound on the lost rows' timestamps must be found again. A connector's open read and a rebuild's limit
+        // refer to offsets of the lost log.
         self.newest_lost_ms = None;
         self.read = None;
         self.rebuilt_below.remove(&partition);
@@ -395,6 +418,7 @@ impl Progress {
         let schema = table.metadata.schema()?;
         if check_schema(&schema).is_ok() {
             let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
+            // A file without a bound may have rows of any time.
             let bounds = live.data.iter().map(|data| data.upper_bound.map_or(i64::MAX, |micros| micros / 1000));
             self.newest_lost_ms = Some(bounds.max().unwrap_or(0));
         }

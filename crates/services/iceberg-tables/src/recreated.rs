@@ -18,6 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// For each table without a writer, the name and the id of the topic that it was written from.
 type Sources = BTreeMap<String, String>;
 
+/// Keeps the conditions up to date until the process stops. `raiser` holds them.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     let raiser = shared.conditions.raiser();
     // The catalog is read again only when the written tables change, or while a table may be dropped as the remedy.
@@ -38,6 +39,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     }
 }
 
+/// Loads each table of the catalog that is not among the `written` ones, and finds its topic.
 async fn read_sources(shared: &Shared, written: &BTreeSet<String>) -> Result<Sources> {
     let catalog = &shared.lake.catalog;
     let mut sources = Sources::new();
@@ -54,6 +56,7 @@ async fn read_sources(shared: &Shared, written: &BTreeSet<String>) -> Result<Sou
     Ok(sources)
 }
 
+/// The conditions for those topics that have a new id, and neither enable nor explicitly disable their table.
 async fn find(shared: &Shared, sources: &Sources) -> Result<Vec<Condition>> {
     let mut found = Vec::new();
     if sources.is_empty() {

@@ -19,11 +19,13 @@ const RECORDS: [(&str, &str); 7] = [
 pub(crate) fn has_usual_name(name: &str, is_compacted: bool) -> bool {
     let words: Vec<&str> = name.split(['-', '_', '.']).collect();
     let is_of_connect = match words[..] {
+        // MirrorMaker 2 uses these names.
         ["mm2", "configs" | "offsets" | "status" | "offset", .., "internal"] | [.., "checkpoints", "internal"] => true,
         [.., "config" | "configs" | "offset" | "offsets" | "status" | "statuses"] => words.contains(&"connect"),
         _ => false,
     };
     let is_of_registry = name.starts_with('_') && words.contains(&"schemas");
+    // Connect and the registry keep their state only in compacted topics.
     name.starts_with("__") || name.starts_with("_confluent") || (is_compacted && (is_of_connect || is_of_registry))
 }
 

@@ -93,6 +93,7 @@ impl Topic {
     pub(crate) fn table_lag(&self, committed: Option<&Progress>) -> Option<i64> {
         let readable = match committed.filter(|progress| self.has_id(&progress.topic_id)) {
             Some(progress) => self.lag(progress),
+            // The time in the initial progress does not affect the lag.
             None => self.lag(&Progress::initial(self, 0)),
         };
         let unstable = self.ends().into_values().zip(&self.high_watermarks).map(|(end, high)| (high - end).max(0));
@@ -100,6 +101,8 @@ impl Topic {
     }
 
     /// Continues the watch of the `previous` description, which is usually one `interval` older.
+    /// The watch starts again for a recreated topic, after a late listing, and if tombstones are now kept for longer.
+    /// In these cases, the present keys do not show which tombstones may have expired.
     pub(crate) fn follow(&mut self, previous: &Topic, interval: Duration) {
         let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
         let late_by_ms = self.described_ms - previous.described_ms - interval.as_millis() as i64;
@@ -108,15 +111,19 @@ impl Topic {
         self.watched_ms = if continues { previous.watched_ms } else { self.described_ms };
     }
 
+    /// A topic with its keys, but without its logs. `selection` is the service's pattern and its defaults.
     fn new(description: &TopicDescription, entries: &[ConfigEntry], selection: &Selection, now_ms: i64) -> Topic {
         let value =
             |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
         let mut values = selection.defaults.clone();
+        // Only the keys that are set on the topic itself override the service's defaults.
         for entry in entries.iter().filter(|entry| entry.source == ConfigSource::DynamicTopic) {
             values.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned).zip(entry.value.clone()));
         }
+
         let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let retention_ms = value("delete.retention.ms").and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
+        // `None` means that the key is not set, so the pattern decides.
         let is_enabled = values.get("enable").map(|flag| flag.trim().eq_ignore_ascii_case("true"));
         let is_matched = is_enabled.is_none() && selection.matches(&description.name);
         let is_of_service = selection.is_of_own_service(&description.name)
@@ -170,6 +177,8 @@ impl Shared {
                     let interval = interval_for(all.len());
                     match self.publish(&all).await {
                         Some(cause) => {
+                            // `passing` returns the back-off, and announces the condition only if the failure
+                            // continues.
                             retry.passing(TABLE_WRITER_STALLED.because(cause).key("describe topics")).max(interval)
                         }
                         None => {
@@ -185,6 +194,7 @@ impl Shared {
     }
 
     /// Returns the first failure. A topic that cannot be described keeps its last description.
+    /// Replaces the shared list of topics with the enabled ones among `all`.
     async fn publish(&self, all: &[TopicDescription]) -> Option<String> {
         let (mut topics, failures) = self.with_configs(all).await;
         topics.retain(|topic| topic.is_enabled);
@@ -194,6 +204,7 @@ impl Shared {
         let mut cause = None;
         for (name, error) in failures {
             // A principal may see topics that are unrelated to this service.
+            // So a denial counts as a failure only for a topic that was enabled before, or that the pattern selects.
             let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
             let selection = &self.config.selection;
             let is_selected = selection.matches(&name) && !selection.is_of_own_service(&name);
@@ -206,6 +217,8 @@ impl Shared {
         cause
     }
 
+    /// Reads the topics' keys. Returns the topics without their logs, and the failures by name. A topic that was
+    /// deleted meanwhile is in neither.
     async fn with_configs(&self, descriptions: &[TopicDescription]) -> (Vec<Topic>, Vec<(String, AdminError)>) {
         let mut topics = Vec::new();
         let mut failures = Vec::new();
@@ -222,9 +235,11 @@ impl Shared {
                 }
             }
         }
+
         let published = self.topics.borrow().clone();
         let interval = interval_for(descriptions.len());
         for topic in &mut topics {
+            // A writer may have found that the topic holds a service's state. The pattern then no longer enables it.
             topic.is_enabled &= !(topic.is_matched && self.service_topics.lock().contains(&topic.id));
             if let Some(previous) = published.get(&topic.name) {
                 topic.follow(previous, interval);
@@ -258,6 +273,7 @@ impl Shared {
     }
 
     /// Describes a topic with all its logs.
+    /// Fails if a leader does not respond. `None` if the topic does not exist.
     pub(crate) async fn describe_whole(&self, name: &str) -> Result<Option<Topic>> {
         let topic = self.describe(vec![name.to_owned()]).await?.pop();
         match topic.as_ref().and_then(|topic| topic.log_failure.clone()) {
@@ -271,6 +287,7 @@ impl Shared {
         match self.admin.describe_topics([topic.name.clone()]).await.remove(&topic.name) {
             Some(Ok(description)) if description.id != topic.id => Err(Error::Superseded),
             Some(Err(error)) if !is_unknown(&error) => Err(unavailable(&error)),
+            // A deleted topic is no obstacle: the records that were read are all its own.
             _ => Ok(()),
         }
     }
@@ -322,6 +339,7 @@ pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
     use ErrorCode::{
         ClusterAuthorizationFailed, InvalidRequest, PolicyViolation, ResourceNotFound, UnsupportedVersion,
     };
+    // The action `owner` returns the mirror that writes this topic, if there is one.
     let request = MirrorRequest { action: "owner".into(), name: topic.into(), ..Default::default() };
     let outcome = match health::mirrors::request(admin, &request).await {
         // The client does not repeat this request, and the timeout of any other one closes the connection.
@@ -335,6 +353,7 @@ pub(crate) async fn is_standby(admin: &Admin, topic: &str) -> Result<bool> {
             Some(UnsupportedVersion | ClusterAuthorizationFailed | InvalidRequest | ResourceNotFound) => Ok(false),
             // Earlier versions need Write for this request. If Read is missing too, the first fetch reports that.
             Some(ErrorCode::TopicAuthorizationFailed) => Ok(false),
+            // The whole cluster is the read-only rehearsal of a restore.
             Some(PolicyViolation) => Ok(true),
             _ => Err(Error::Unavailable(format!("cannot find out whether the topic is mirrored: {error}"))),
         },

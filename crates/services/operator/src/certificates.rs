@@ -73,6 +73,7 @@ fn explain(error: IssuerError) -> String {
     }
 }
 
+/// A PKCS#12 store with one entry, from a private key and its certificate in DER.
 fn key_store(alias: &str, key: &[u8], certificate: &[u8], password: &str) -> p12_keystore::Result<Vec<u8>> {
     let chain = [p12_keystore::Certificate::from_der(certificate)?];
     let entry = PrivateKeyChain::new(alias, PrivateKey::from_der(key)?, chain);
@@ -83,6 +84,7 @@ fn key_store(alias: &str, key: &[u8], certificate: &[u8], password: &str) -> p12
 
 /// The end of a user's certificate in seconds since 1970. `None` if it cannot be read, or is for another user.
 pub(crate) fn expiry(certificate_pem: &[u8], name: &str) -> Option<i64> {
+    // This only parses the PEM text. The user's own certificate is the first.
     let chain = tls::store::roots_of_pem(certificate_pem).ok()?;
     let own = chain.first()?;
     tls::valid_until(own).filter(|_| tls::subject(own) == Some(format!("CN={name}")))

@@ -9,6 +9,8 @@ use crate::kubernetes::text;
 use crate::status::{Failure, Outcome, Verdict};
 
 /// Adds the state of a connector that equals its resource. `old` is the resource's status.
+/// `outcome` collects the fields of the new status. Fails if Connect cannot be reached, or if the connector or one of
+/// its tasks has failed.
 pub(crate) async fn observe(
     connect: &ConnectClient,
     name: &str,
@@ -20,6 +22,7 @@ pub(crate) async fn observe(
         outcome.verdict = Verdict::InProgress(Failure::new("Starting", "no worker has started the connector yet"));
         return Ok(());
     };
+    // A stack trace can quote the configuration's secrets, and the status is visible to every reader of the resource.
     scrub_traces(&mut state, &Scrubber::new(&connector.config));
     let failure = failure_of(&state);
     let configured = connector.config.get("tasks.max").and_then(|text| text.parse::<usize>().ok());
@@ -35,13 +38,17 @@ pub(crate) async fn observe(
             info!("restarted the failed connector {name}");
             outcome.set("autoRestart", json!({ "count": count + 1, "lastRestartTimestamp": format!("{now:.0}") }));
         }
+        // The connector has run for a whole back-off, so the count starts again. A null removes the field from the
+        // status.
         (Some(_), None) if has_waited => outcome.set("autoRestart", Value::Null),
+        // The old count stays: the back-off is not over, or the limit on restarts is reached.
         (Some(_), _) => {}
         (None, _) => outcome.set("autoRestart", Value::Null),
     }
     failure.map_or(Ok(()), Err)
 }
 
+/// Hides the secrets in the stack traces of the connector and of its tasks.
 fn scrub_traces(state: &mut Value, scrubber: &Scrubber) {
     let scrub = |part: &mut Value| {
         if let Some(Value::String(trace)) = part.get_mut("trace") {
@@ -56,6 +63,7 @@ fn scrub_traces(state: &mut Value, scrubber: &Scrubber) {
     }
 }
 
+/// The first failure in Connect's status, of the connector or else of a task, with the first line of its trace.
 fn failure_of(state: &Value) -> Option<Failure> {
     let mut parts = [&state["connector"]].into_iter().chain(state["tasks"].as_array().into_iter().flatten());
     let failed = parts.find(|part| part["state"] == "FAILED")?;
@@ -66,7 +74,9 @@ fn failure_of(state: &Value) -> Option<Failure> {
 
 /// Whether Strimzi's back-off since the last restart is over: 0, 2, 6, 12, … minutes, and at most 60.
 fn has_waited(restarts: &Value, now: Timestamp) -> bool {
+    // From 8 restarts on, the back-off is at its maximum, so the clamp only prevents an overflow.
     let count = restarts["count"].as_i64().unwrap_or(0).clamp(0, 8);
+    // Without an earlier restart, the time is 0, so the back-off is over.
     let last = text(&restarts["lastRestartTimestamp"]).parse().map_or(0, Timestamp::as_second);
     now.as_second() - last >= (count * count + count).min(60) * 60
 }

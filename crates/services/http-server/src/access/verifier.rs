@@ -40,6 +40,7 @@ struct Cache {
 }
 
 impl Cache {
+    /// Adds an entry. A full cache first drops its expired entries, and all entries if it is still full.
     fn insert(&mut self, fingerprint: Fingerprint, verified: Verified, now: Duration) {
         if self.is_full() {
             self.entries.retain(|_, known| now < known.expiry);
@@ -58,7 +59,9 @@ impl Cache {
 }
 
 pub(crate) struct Verifier {
+    /// The broker's SASL listener that checks credentials. `None` if only client certificates are accepted.
     login: Option<Login>,
+    /// How long verified credentials are remembered.
     lifetime: Duration,
     key: hmac::Key,
     clock: Clock,
@@ -78,9 +81,11 @@ impl Verifier {
         }
     }
 
+    /// Verifies a user's password, from the cache or by a SASL login at a broker.
     pub(crate) async fn password(&self, user: &str, password: &str) -> Result<Principal, HttpError> {
         let fingerprint = self.fingerprint(&["password", user, password]);
         if self.cached(&fingerprint).is_none() {
+            // The principal follows from the user name, so only the success of the login matters.
             self.verify(fingerprint, self.lifetime, Box::pin(self.login()?.with_password(user, password))).await?;
         }
         Ok(Principal::user(user))
@@ -94,6 +99,7 @@ impl Verifier {
         }
         let expires_at_ms = security::jwt::expires_at_ms(token);
         let expires_at_ms = expires_at_ms.map_err(|error| HttpError::new(401, format!("invalid token: {error}")))?;
+        // The cache must not accept the token after it has expired.
         let left = Duration::from_millis(expires_at_ms.saturating_sub(self.clock.now_ms()).max(0) as u64);
         self.verify(fingerprint, self.lifetime.min(left), Box::pin(self.login()?.with_token(token))).await
     }
@@ -105,6 +111,7 @@ impl Verifier {
     fn fingerprint(&self, parts: &[&str]) -> Fingerprint {
         let mut context = hmac::Context::with_key(&self.key);
         for part in parts {
+            // The length keeps the parts apart, so that `ab`, `c` and `a`, `bc` get different fingerprints.
             context.update(&part.len().to_be_bytes());
             context.update(part.as_bytes());
         }
@@ -113,12 +120,15 @@ impl Verifier {
         fingerprint
     }
 
+    /// `None` unless the credentials have a live entry. The inner option is the principal, if the broker has reported
+    /// it.
     fn cached(&self, fingerprint: &Fingerprint) -> Option<Option<Principal>> {
         let cache = self.cache.lock();
         let verified = cache.entries.get(fingerprint).filter(|known| self.clock.monotonic() < known.expiry)?;
         Some(verified.principal.clone())
     }
 
+    /// Runs `login` within the limit on concurrent logins, and remembers a success for `lifetime`.
     async fn verify(
         &self,
         fingerprint: Fingerprint,
@@ -126,12 +136,13 @@ impl Verifier {
         login: impl Future<Output = Result<Option<Principal>, HttpError>>,
     ) -> Result<Option<Principal>, HttpError> {
         let expiry = self.clock.monotonic() + lifetime;
-        let turn = tokio::time::timeout(QUEUE_TIMEOUT, self.logins.acquire()).await;
-        let _turn = turn.map_err(|_| HttpError::new(503, "too many callers are authenticating; retry later"))?;
+        let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.logins.acquire()).await;
+        let _permit = permit.map_err(|_| HttpError::new(503, "too many callers are authenticating; retry later"))?;
         // Another request may have verified the same credentials in the meantime.
         if let Some(principal) = self.cached(&fingerprint) {
             return Ok(principal);
         }
+
         let principal = login.await?;
         let names = principal.iter().flat_map(|principal| principal.groups().iter().chain([principal]));
         let bytes = names.map(|name| size_of::<Principal>() + name.name().len()).sum();

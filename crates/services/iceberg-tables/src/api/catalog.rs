@@ -100,6 +100,7 @@ fn no_table(name: &str) -> Failure {
 }
 
 /// Engines probe names that no topic can have, such as those of metadata tables.
+/// Loads the table of this path, if the caller may perform `operation` on it. Such a name gets a 404.
 async fn find(
     shared: &Shared,
     caller: &Caller,
@@ -110,6 +111,7 @@ async fn find(
         return Err(no_table(name));
     }
     let loaded = shared.lake.catalog.load(name).await;
+    // The permission is checked first, so that a caller without it learns nothing about the table or a failed load.
     require_on_table(caller, operation, name, &loaded)?;
     loaded?.ok_or_else(|| no_table(name))
 }
@@ -141,6 +143,7 @@ fn require_creation(caller: &Caller, name: &str) -> Result<(), Failure> {
     Ok(require(caller, Operation::Read, name)?)
 }
 
+/// The protocol's response with a table's metadata.
 fn loaded(table: &Table) -> Outcome {
     Ok(ok(&json!({"metadata-location": table.metadata_location, "metadata": table.metadata, "config": {}})))
 }
@@ -150,10 +153,13 @@ fn parse<T: DeserializeOwned>(body: &Body) -> Result<T, Failure> {
     Ok(parsed.map_err(|error| HttpError::new(400, format!("the request is invalid or not supported: {error}")))?)
 }
 
+/// `GET /v1/config`. Its defaults give engines the endpoint and the region of an S3 store.
 async fn config(shared: State, caller: Login) -> Outcome {
+    // Any authenticated caller may read this.
     caller?;
     let store = &shared.config.store;
     let mut defaults = BTreeMap::new();
+    // `home` is the store that has the tables.
     if store.home.as_ref().is_some_and(|(url, _)| url.starts_with("s3:")) {
         defaults.extend(
             store.get("endpoint").into_iter().flat_map(|url| [("s3.endpoint", url), ("s3.path-style-access", "true")]),
@@ -168,6 +174,7 @@ async fn config(shared: State, caller: Login) -> Outcome {
 async fn namespaces(shared: State, caller: Login, query: Query) -> Outcome {
     caller?;
     match query.get("parent").filter(|parent| !parent.is_empty()) {
+        // The only namespace has no children.
         Some(parent) => check_namespace(&shared, parent).map(|()| ok(&json!({"namespaces": []}))),
         None => Ok(ok(&json!({"namespaces": [[shared.config.namespace]]}))),
     }
@@ -192,14 +199,18 @@ async fn namespace_exists(shared: State, caller: Login, path: Path<String>) -> O
     namespace(shared, caller, path).await.map(|_| StatusCode::NO_CONTENT.into_response())
 }
 
+/// Lists the tables whose topics the caller may describe.
 async fn tables(shared: State, caller: Login, Path(namespace): Path<String>) -> Outcome {
     let caller = caller?;
     check_namespace(&shared, &namespace)?;
     let mut names = shared.lake.catalog.names().await?;
+
     let topics = shared.topics.borrow().clone();
     let topic_by_table: BTreeMap<String, &String> =
         topics.values().map(|topic| (topic.table_name(), &topic.name)).collect();
     names.retain(|name| caller.may(Operation::Describe, Resource::topic(topic_by_table.get(name).unwrap_or(&name))));
+
+    // The built-in catalog also lists the names of dropped tables, so each name is checked.
     let checks: Vec<_> = names.iter().map(|name| shared.lake.catalog.exists(name)).collect();
     let checks: Vec<iceberg::Result<bool>> = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     let mut identifiers = Vec::new();
@@ -228,6 +239,7 @@ async fn create(shared: State, caller: Login, Path(namespace): Path<String>, bod
     created(shared.lake.catalog.create(table).await)
 }
 
+/// The response to a creation. A conflict means that the name is taken.
 fn created(outcome: iceberg::Result<Table>) -> Outcome {
     match outcome {
         Err(iceberg::Error::Conflict(_)) => {
@@ -237,6 +249,7 @@ fn created(outcome: iceberg::Result<Table>) -> Outcome {
     }
 }
 
+/// Applies an engine's commit. One that creates its table is the second step of a staged creation.
 async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Outcome {
     let caller = caller?;
     let commit: Commit = parse(&body)?;
@@ -245,7 +258,9 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
             require_on_new_topic(&caller, updates)?;
         }
     }
+
     if let (true, Catalog::BuiltIn(catalog)) = (commit.creates(), &shared.lake.catalog) {
+        // The path has the namespace and the table's name, in this order.
         require_creation(&caller, &path.1)?;
         check_namespace(&shared, &path.0.0)?;
         return created(catalog.create_from(&path.1, &commit).await);
@@ -254,14 +269,16 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
     // Only the requirements determine a conflict. Another commit that has taken the version meanwhile is not one by
     // itself.
     let mut attempts = 0;
-    let mut tried = None;
+    let mut tried_version = None;
     loop {
         let table = find(&shared, &caller, Operation::Alter, &path).await?;
+        // The response has the table's metadata, which needs Read.
         require(&caller, Operation::Read, topic_of(&table))?;
         attempts += 1;
-        let is_last = attempts == MAX_COMMIT_ATTEMPTS || tried == table.metadata_location;
+        // If the table is unchanged since the last attempt, a requirement has failed, and it would fail again.
+        let is_last = attempts == MAX_COMMIT_ATTEMPTS || tried_version == table.metadata_location;
         match shared.lake.catalog.commit(&table, &commit).await {
-            Err(iceberg::Error::Conflict(_)) if !is_last => tried = table.metadata_location,
+            Err(iceberg::Error::Conflict(_)) if !is_last => tried_version = table.metadata_location,
             committed => return loaded(&committed?),
         }
     }
@@ -271,6 +288,8 @@ async fn drop_table(shared: State, caller: Login, Path((namespace, name)): Table
     let caller = caller?;
     let topic = require_on_table(&caller, Operation::Delete, &name, &shared.lake.catalog.load(&name).await)?;
     check_namespace(&shared, &namespace)?;
-    let existed = manage::drop_table(&shared, &topic, &name, false).await.map_err(HttpError::from)?;
+    // The protocol has no flag that accepts a loss, so this drops only a table that its topic can rebuild.
+    let discards_rows = false;
+    let existed = manage::drop_table(&shared, &topic, &name, discards_rows).await.map_err(HttpError::from)?;
     existed.then(|| StatusCode::NO_CONTENT.into_response()).ok_or_else(|| no_table(&name))
 }

@@ -1,4 +1,6 @@
 //! Describes tables from the catalog, the cluster and the conditions of all members.
+//!
+//! A condition is a reported problem, such as `table-stalled`. The members are the processes that divide the tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,6 +37,8 @@ impl Deadlines {
     pub(super) fn of(timeout: Option<Duration>) -> Deadlines {
         let now = Instant::now();
         let timeout = timeout.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT);
+        // The catalog is read first and gets half of the time. The last quarter is left for the response to reach the
+        // caller.
         Deadlines { catalog: now + timeout / 2, cluster: now + timeout * 3 / 4 }
     }
 }
@@ -44,6 +48,7 @@ impl Deadlines {
 struct Stored {
     /// `None` if there is no table.
     fields: Option<Value>,
+    /// How far the table has read its topic.
     progress: Option<Progress>,
     columns: Vec<Value>,
     mode: Option<Mode>,
@@ -51,6 +56,7 @@ struct Stored {
     topic: Option<String>,
     /// The names of the partition transforms. `None` for a table that was created in advance.
     transforms: Option<Vec<String>>,
+    /// The number of rows with `_kafka.error`, if they were counted.
     error_rows: Option<i64>,
     /// Why it cannot be loaded.
     failure: Option<String>,
@@ -61,6 +67,7 @@ struct Stored {
 }
 
 impl Stored {
+    /// The result of a load that has missed its deadline.
     fn late() -> Stored {
         Stored { failure: Some("the catalog has not responded in time".to_owned()), is_late: true, ..Stored::default() }
     }
@@ -78,6 +85,7 @@ impl Stored {
         }
     }
 
+    /// Extracts the figures of a loaded table. `columns` stays empty without `with_columns`.
     fn of(table: &Table, with_columns: bool) -> Result<Stored> {
         let snapshot = table.metadata.snapshot();
         let count = |name| snapshot.and_then(|snapshot| snapshot.count(name)).unwrap_or(0);
@@ -95,6 +103,8 @@ impl Stored {
         let schema = with_columns.then(|| table.metadata.schema()).transpose()?;
         let columns = schema.iter().flat_map(|schema| &schema.root().children);
         let columns = columns.map(|field| json!({"name": field.name, "type": field.type_name()})).collect();
+        // An adopted table, which a user has created in advance, keeps its own partitioning whatever the topic's keys
+        // say.
         let spec = table.metadata.spec().ok().filter(|_| !table.metadata.properties.contains_key(ADOPTED_PROPERTY));
         Ok(Stored {
             fields: Some(fields),
@@ -108,6 +118,7 @@ impl Stored {
     }
 
     /// A topic can name any table, and must not show one that belongs to another.
+    /// Returns the placeholder `none` in that case.
     fn for_topic<'a>(&'a self, topic: &str, none: &'a Stored) -> &'a Stored {
         if self.topic.as_ref().is_some_and(|own| own != topic) { none } else { self }
     }
@@ -115,6 +126,7 @@ impl Stored {
     /// The topic's keys that differ from what was fixed at the table's creation.
     fn ignored_keys(&self, topic: &Topic) -> Vec<&'static str> {
         let Some(mode) = self.mode else { return Vec::new() };
+        // Debezium's change events get an upsert table, so such a table agrees with the key's value `upsert`.
         let plain_mode = if mode.has_change_events() { Mode::Upsert } else { mode };
         let wanted = topic.options.partition_by(mode).map(|item| &item.transform);
         let keys = [
@@ -125,6 +137,8 @@ impl Stored {
     }
 
     /// `None` if the topic neither has a table nor should have one.
+    /// Otherwise returns the table's entry for the API. `name` is the topic's name, and `topic` is `None` if that topic
+    /// does not exist or was not described. `conditions` is `None` if they could not be read in time.
     fn describe(
         &self,
         shared: &Shared,
@@ -135,16 +149,21 @@ impl Stored {
     ) -> Option<Value> {
         // The catalog can have tables of other writers.
         let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
+        // A topic that is named like a service's internal topic gets no new table, but an existing one continues.
         let topic = topic.filter(|topic| topic.is_enabled && (is_own || !topic.has_service_name));
         if topic.is_none() && !is_own && self.failure.is_none() {
             return None;
         }
-        let own =
+
+        let own_conditions =
             || conditions.into_iter().flatten().filter(|condition| condition.subject.topic.as_deref() == Some(name));
-        let stall =
-            own().find(|condition| condition.name == TABLE_STALLED.name).map(|condition| condition.cause.clone());
+        let stall = own_conditions()
+            .find(|condition| condition.name == TABLE_STALLED.name)
+            .map(|condition| condition.cause.clone());
+        // An obstacle is a reason why the table cannot continue until an operator resumes it, such as deleted records.
         let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
         let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);
+        // The cause of a running table is its difference: why it may have rows that the topic lacks.
         let (state, cause) = match (topic, obstacle, stall) {
             (_, _, None) if self.is_late => ("unknown", self.failure.clone()),
             (None, ..) if self.topic_failure.is_some() => ("unknown", self.topic_failure.clone()),
@@ -154,6 +173,7 @@ impl Stored {
             _ if self.fields.is_none() => ("waiting", None),
             _ => ("running", self.progress.as_ref().and_then(|progress| progress.difference.clone())),
         };
+
         let lag = topic.filter(|_| self.failure.is_none()).and_then(|topic| topic.table_lag(self.progress.as_ref()));
         // Only a table that is known not to exist is empty.
         let count = self.failure.is_none().then_some(0);
@@ -169,6 +189,7 @@ impl Stored {
         fields["cause"] = cause.into();
         fields["lag"] = lag.into();
 
+        // `unknown` has the reason for each figure that is missing.
         let mut unknown = Vec::new();
         unknown.extend(self.failure.as_ref().map(|cause| format!("the figures of tables could not be read: {cause}")));
         unknown
@@ -181,6 +202,8 @@ impl Stored {
         if !unknown.is_empty() {
             fields["unknown"] = unknown.into();
         }
+        // A connector can read its source table again to repair this table. The report has the result of the last such
+        // read.
         if let Some(report) = self.progress.as_ref().and_then(|progress| progress.last_read.as_ref()) {
             fields["last_read"] = json!(report);
         }
@@ -201,12 +224,14 @@ async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
     let mut conditions = health::conditions::read(&shared.admin, &filter).await;
     let owner = Some(Owner::Group(shared.config.group.clone()));
     let reporter = shared.conditions.reporter();
+    // This process's own conditions come from its memory instead, because the cluster's copy of them can lag.
     conditions.retain(|condition| condition.owner == owner && condition.reporter != reporter);
     conditions.extend(shared.conditions.list().conditions);
     conditions
 }
 
 /// The topics with the logs whose leaders respond in time, and the conditions if they arrive in time.
+/// With `only`, the conditions are limited to that topic.
 async fn read_cluster(
     shared: &Shared,
     names: Vec<String>,
@@ -214,6 +239,7 @@ async fn read_cluster(
     deadline: Instant,
 ) -> Result<(Vec<Topic>, Option<Vec<Active>>)> {
     let mut topics = shared.describe_without_logs(names).await?;
+    // The requests to the leaders time out at the deadline, which leaves the missing logs unknown.
     let admin = shared.admin.within(shared.admin.timeout().min(deadline.saturating_duration_since(Instant::now())));
     let ((), conditions) =
         tokio::join!(describe_logs(&admin, &mut topics), timeout_at(deadline, conditions(shared, only)));
@@ -230,6 +256,7 @@ async fn undescribed(shared: &Shared, names: Vec<String>, deadline: Instant) -> 
         }
     };
     let mut failures = BTreeMap::new();
+    // One request usually shows that all are readable. Only after a failure is each topic described on its own.
     if names.is_empty() || failure(names.clone()).await.is_none() {
         return failures;
     }
@@ -241,10 +268,12 @@ async fn undescribed(shared: &Shared, names: Vec<String>, deadline: Instant) -> 
     failures
 }
 
+/// `GET /tables`: describes each enabled topic and each table in the catalog, if `is_visible` accepts the topic.
 pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
     let enabled = shared.topics.borrow().clone();
     let enabled: Vec<_> = enabled.values().filter(|topic| is_visible(&topic.name)).collect();
     let mut names: BTreeSet<String> = enabled.iter().map(|topic| topic.table_name()).collect();
+    // `listed` is `None` after a timeout, and otherwise has the catalog's names or its error.
     let listed = timeout_at(deadlines.catalog, shared.lake.catalog.names()).await.ok();
     let listed = listed.map(|listed| listed.map_err(|error| error.to_string()));
     names.extend(listed.iter().flatten().flatten().filter(|name| types::validate_topic_name(name).is_ok()).cloned());
@@ -254,7 +283,9 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
             None => Stored::late(),
             Some(Err(failure)) => Stored { failure: Some(failure.clone()), ..Stored::default() },
             Some(Ok(_)) => {
-                let load = timeout_at(deadlines.catalog, Stored::load(shared, &name, false, false));
+                let with_columns = false;
+                let counts_errors = false;
+                let load = timeout_at(deadlines.catalog, Stored::load(shared, &name, with_columns, counts_errors));
                 load.await.unwrap_or_else(|_| Stored::late())
             }
         };
@@ -263,8 +294,10 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
     let mut stored: BTreeMap<String, Stored> =
         stream::iter(loads.collect::<Vec<_>>()).buffer_unordered(MAX_CONCURRENT_LOADS).collect().await;
 
-    // By the names of the topic and of the table. The logs are described after the load, so that they are not behind it.
+    // The logs are described after the load, so that they are not behind the tables.
     let names = enabled.iter().map(|topic| topic.name.clone()).collect();
+    // These topics have a table but are not known to be enabled. They may be disabled, deleted or denied to the
+    // service.
     let mut others: BTreeSet<&String> = stored.values().filter_map(|table| table.topic.as_ref()).collect();
     for topic in &enabled {
         others.remove(&topic.name);
@@ -278,10 +311,12 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
     for table in stored.values_mut() {
         table.topic_failure = table.topic.as_ref().and_then(|topic| failures.get(topic)).cloned();
     }
-    let owners =
+
+    // The entries are keyed by the names of the topic and of the table. Only an enabled topic comes with a description.
+    let catalog_entries =
         stored.iter().map(|(name, table)| ((table.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
     let mut entries: BTreeMap<(String, String), Option<&Topic>> =
-        owners.filter(|((topic, _), _)| is_visible(topic)).collect();
+        catalog_entries.filter(|((topic, _), _)| is_visible(topic)).collect();
     entries.extend(topics.iter().map(|topic| ((topic.name.clone(), topic.table_name()), Some(topic))));
 
     let conditions = conditions.as_deref();
@@ -292,6 +327,8 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
     Ok(entries.into_iter().filter_map(describe).collect())
 }
 
+/// `GET /tables/T`: describes the table of the topic `name` in detail. `None` if it neither has one nor should have
+/// one.
 pub(super) async fn one(
     shared: &Shared,
     deadlines: Deadlines,
@@ -300,7 +337,8 @@ pub(super) async fn one(
     shows_columns: bool,
 ) -> Result<Option<Value>> {
     let table_name = table_name(shared, name).await?;
-    let load = timeout_at(deadlines.catalog, Stored::load(shared, &table_name, shows_columns, true));
+    let counts_errors = true;
+    let load = timeout_at(deadlines.catalog, Stored::load(shared, &table_name, shows_columns, counts_errors));
     let loaded = load.await.unwrap_or_else(|_| Stored::late());
     let none = Stored::default();
     let stored = loaded.for_topic(name, &none);
@@ -312,6 +350,7 @@ pub(super) async fn one(
         return Ok(None);
     };
 
+    // Each partition shows the next offset that the table reads, and the end of its log.
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
     let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
     let partition = |index: usize| {
@@ -337,6 +376,7 @@ pub(super) async fn one(
     Ok(Some(fields))
 }
 
+/// The commands with which DuckDB, PyIceberg and Spark query a table. Credentials appear only as placeholders.
 fn connection_lines(shared: &Shared, name: &str, own_url: &str) -> Value {
     let namespace = &shared.config.namespace;
     let external = shared.config.catalog.as_ref().map(|catalog| &catalog.options);

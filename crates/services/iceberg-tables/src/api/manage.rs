@@ -12,6 +12,7 @@ use crate::progress::Progress;
 use crate::topics::is_standby;
 
 /// The name of a topic's table. Without the topic, only the tables know which one that is.
+/// If no table names the topic either, it returns the topic's name, which is the default.
 pub(super) async fn table_name(shared: &Shared, topic: &str) -> Result<String> {
     if let Some(topic) = shared.describe_without_logs(vec![topic.to_owned()]).await?.pop() {
         return Ok(topic.table_name());
@@ -35,17 +36,22 @@ pub(super) fn not_own(table: &Table) -> Error {
 }
 
 /// Returns the obstacle, the difference and the errors that it has accepted. `None` if there is no table.
+/// An obstacle stops a table, as deleted records do. A difference says why the table may have rows that the topic
+/// lacks. The list is empty if there was nothing to accept.
 pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<String>>> {
     check_not_standby(shared, name).await?;
     let table_name = table_name(shared, name).await?;
     let accepted = retried(&shared.lake, || async {
         let Some(table) = shared.lake.catalog.load(&table_name).await? else { return Ok(None) };
+        // This fails unless the service writes the table from this topic.
         Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
+        // A table without progress has no commit of the service yet.
         let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
 
         // The logs are described after the load, so that they are not behind the table.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
+        // After a mirror's switch to another cluster, only that cluster may change the table.
         progress.check_not_moved(&topic)?;
 
         let mut accepted: Vec<String> =
@@ -57,7 +63,10 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         }
         if !accepted.is_empty() {
             resumed.errors.clear();
+            // Rows whose records are lost get a bound on their timestamps, which tells them from later rows at the same
+            // offsets.
             resumed.date_lost_rows(&table).await?;
+            // The new commit id makes a running writer notice the change. The commit changes no file.
             let resumed = Progress { commit: shared.lake.new_commit_id(), ..resumed };
             shared.lake.commit(&table, Change::default(), Some(&resumed)).await?;
             tracing::info!(topic = name, ?accepted, "resumed a table");
@@ -67,6 +76,7 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
 
     let accepted = accepted.await?;
     if accepted.as_ref().is_some_and(|accepted| !accepted.is_empty()) {
+        // This makes the engine open the table's writer again at once.
         shared.changed.lock().insert(name.to_owned());
     }
     Ok(accepted)
@@ -79,11 +89,13 @@ pub(super) async fn drop_table(shared: &Shared, name: &str, table_name: &str, di
     let existed = retried(&shared.lake, || async { Ok(shared.lake.catalog.drop_table(table_name).await?) }).await?;
     if existed {
         tracing::info!(topic = name, "dropped a table");
+        // This makes the engine open the table's writer again at once.
         shared.changed.lock().insert(name.to_owned());
     }
     Ok(existed)
 }
 
+/// Fails if the table is not that of the topic `name`, or if dropping it may lose rows without `discards_rows`.
 async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows: bool) -> Result<()> {
     let is_external = shared.config.catalog.is_some();
     let unchecked = |error: Error| {
@@ -98,6 +110,7 @@ async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows
         Err(error) => return Err(unchecked(error.into())),
     };
     // The service's credentials may reach tables that the topic's ACLs do not cover.
+    // A table without a mode is not written by this service.
     if topic_of(&table) != name || (is_external && Mode::of(&table).is_none()) {
         return Err(Error::Stopped(format!("{}; drop it in its catalog", not_own(&table))));
     }
@@ -110,12 +123,15 @@ async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows
     let Some(progress) = stored else {
         // A table that does not name the topic belongs to an engine, which may drop it.
         let is_adopted = table.metadata.properties.contains_key(TOPIC_PROPERTY);
+        // An adopted table was created in advance for this topic, so its rows are from another writer.
         let loss = (is_adopted && has_rows(&table)).then(|| "the service has written none of them".to_owned());
         return check_loss(loss.filter(|_| !discards_rows), "drop", name);
     };
     let loss = match shared.describe_whole(name).await? {
         Some(topic) => {
             progress.check_not_moved(&topic)?;
+            // `loss` says why the topic may lack the records of some rows. `edits` says why a rebuild may undo changes
+            // of rows.
             progress.loss(&table, &topic).or_else(|| progress.edits(&topic).map(str::to_owned))
         }
         None => Some("the topic has been deleted".to_owned()),
@@ -134,6 +150,7 @@ pub(super) fn check_loss(loss: Option<String>, verb: &str, name: &str) -> Result
     Err(Error::Stopped(format!("the table {name} may have the only copy of some rows ({cause}); {hint}")))
 }
 
+/// Fails if the topic is a mirror's read-only copy, whose table belongs to the primary cluster.
 pub(super) async fn check_not_standby(shared: &Shared, name: &str) -> Result<()> {
     // Also for a topic that seems to have no table: it may not be discovered yet, or be enabled only in the primary.
     match is_standby(&shared.admin, name).await? {
@@ -144,6 +161,8 @@ pub(super) async fn check_not_standby(shared: &Shared, name: &str) -> Result<()>
     }
 }
 
+/// Repeats `attempt` after a commit conflict, up to `MAX_COMMIT_ATTEMPTS` times in all. `Lake` is the service's access
+/// to the catalog and the store.
 pub(super) async fn retried<T, F: Future<Output = Result<T>>>(lake: &Lake, attempt: impl Fn() -> F) -> Result<T> {
     let mut failures = 0;
     loop {

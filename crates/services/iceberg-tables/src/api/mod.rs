@@ -50,6 +50,8 @@ pub(crate) fn router(shared: Arc<Shared>, access: Arc<TokenAccess>) -> Router {
 
 impl From<Error> for HttpError {
     fn from(error: Error) -> HttpError {
+        // `Stopped` means that the table's state forbids the request until an operator acts. Other errors may be
+        // transient.
         let is_conflict = matches!(error, Error::Stopped(_) | Error::Table(iceberg::Error::Conflict(_)));
         HttpError::new(if is_conflict { 409 } else { 503 }, error.to_string())
     }
@@ -71,8 +73,10 @@ fn no_table(topic: &str) -> HttpError {
 
 /// The URL under which the caller reaches this process.
 fn own_url(shared: &Shared, headers: &HeaderMap) -> String {
+    // The host ends up in commands that users copy into a shell, so it must have no special characters.
     let is_plain = |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).filter(is_plain);
+    // The scheme of the process's URL is that of the first listener. With several, the request may have used another.
     let scheme = shared
         .url
         .split_once("://")
@@ -146,6 +150,7 @@ async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, ur
     if !manage::drop_table(&shared, &topic, &table_name, discards_rows(&uri)).await? {
         return Err(no_table(&topic));
     }
+    // The service writes a new table if the topic is still enabled, unless it is named like a service's internal topic.
     let is_rebuilt = shared.topics.borrow().get(&topic).is_some_and(|known| !known.has_service_name);
     Ok(ok(&serde_json::json!({"topic": topic, "rebuilds": is_rebuilt})))
 }

@@ -38,11 +38,13 @@ pub(super) async fn reset(shared: &Shared, name: &str, reset: Reset) -> Result<b
     let existed = retried(&shared.lake, || attempt(shared, name, reset)).await?;
     if existed {
         tracing::info!(topic = name, ?reset, "removed the rows of a table");
+        // This makes the engine open the table's writer again at once.
         shared.changed.lock().insert(name.to_owned());
     }
     Ok(existed)
 }
 
+/// Makes one attempt at the commit. Returns false if there is no table.
 async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
     let lake = &shared.lake;
     let describe = async || {
@@ -54,17 +56,21 @@ async fn attempt(shared: &Shared, name: &str, reset: Reset) -> Result<bool> {
     let topic = describe().await?;
     let newest = if reset == Reset::Empty { Vec::new() } else { newest_records(shared, &topic).await? };
     let Some(table) = lake.catalog.load(&topic.table_name()).await? else { return Ok(false) };
+    // This fails unless the service writes the table from this topic.
     Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
 
     // The logs are described after the load, so that they are not behind the table.
     let topic = describe().await?;
     let now_ms = lake.clock.now_ms();
     let stored = Progress::of(&table)?.unwrap_or_else(|| Progress::initial(&topic, now_ms));
+    // After a mirror's switch to another cluster, only that cluster may change the table.
     stored.check_not_moved(&topic)?;
     let progress = match reset {
         Reset::Empty => Progress::emptied(&topic, now_ms),
         Reset::Rebuild { discards_rows, undoes_edits } => {
             check_enabled(&topic)?;
+            // `loss` says why the topic may lack the records of some rows, and `edits` why a rebuild may undo changes
+            // of rows. If both apply and either flag is missing, one error names both.
             let loss = stored.loss(&table, &topic);
             if let Some(cause) = stored.edits(&topic).filter(|_| !undoes_edits || (loss.is_some() && !discards_rows)) {
                 return Err(edits_error(name, cause, loss));
@@ -110,24 +116,31 @@ pub(crate) async fn start_over(
 ) -> Result<()> {
     let mode = Mode::of(table).ok_or_else(|| not_own(table))?;
     let stored = Progress::of(table)?.unwrap_or_else(|| progress.clone());
+    // `rows` only derives the new schema. Its rows are never written.
     let mut rows = Rows::starting_over(table)?;
     rows.renames = stored.renames.without_rows();
     rows.declare(&topic.options.columns);
 
     let old_schema = table.metadata.schema()?;
     // A declaration can have the name from before a rename.
-    rows.learn_from(&old_schema, false);
+    let widens_json_numbers = false;
+    rows.learn_from(&old_schema, widens_json_numbers);
+    // Change events are rows of a database, so each of their values has a valid type.
     rows.has_valid_types = mode.has_change_events();
 
     let mut decoder = Decoder::new(lake.registry.clone());
     let mut values = Vec::new();
+    // A stray value has an unusual type for its field, such as `"n/a"` among numbers. It must not decide a column's
+    // type.
     let mut strays = Strays::default();
     let mut is_json = true;
 
+    // A rebuild skips the records that an earlier `empty` has discarded.
     let is_kept = |record: &&ConsumerRecord| {
         progress.emptied_below.get(&record.partition.partition).is_none_or(|end| record.offset >= *end)
     };
     for record in newest.iter().filter(is_kept) {
+        // The error is the id of a schema that must be fetched from the registry first.
         if let Err(id) = decoder.decode(record, topic.options.format) {
             fetch_schema(lake, id).await?;
         }
@@ -141,6 +154,8 @@ pub(crate) async fn start_over(
             strays.count(text);
         }
 
+        // `value` is only the row. The envelope is the whole change event, which also has the time in the source
+        // database.
         let Ok(envelope) = decoder.decode(record, topic.options.format) else { continue };
         values.push((record, envelope, value));
         if !is_json {
@@ -148,6 +163,7 @@ pub(crate) async fn start_over(
         }
     }
 
+    // Appending a row adds the columns that it needs.
     for (record, envelope, value) in values {
         rows.note_envelope(record, &envelope);
         let appended = match &value {
@@ -156,19 +172,25 @@ pub(crate) async fn start_over(
             }
             value => rows.append(record, value),
         };
+        // The only error is that the buffer is too large for more columns. The writer adds those when it reads the
+        // records.
         if appended.is_err() {
             break;
         }
+        // The remaining records are older, so their values are converted to the types that the newest one has set.
         rows.is_replayed = true;
     }
+    // This takes over the fields' former names, and keeps a JSON number a double if the old column was one.
     rows.learn_from(&old_schema, is_json);
 
     // Each value of a change event gets a column anyway.
+    // A rebuild remembers the old columns' types, so that each value that had a column before gets one again.
     let needs_types = !progress.rebuilt_below.is_empty() && !mode.has_change_events();
     let former_types = if needs_types { stored.former_types.with(old_schema.root()) } else { FormerTypes::default() };
 
     let commit = lake.new_commit_id();
     let schema = (rows.schema != old_schema).then_some((&rows.schema, rows.last_id));
+    // `columns_commit` lets a later load detect a rollback to a snapshot from before these columns.
     let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
     let renames = rows.renames.clone();
     let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, ..progress };
@@ -187,12 +209,15 @@ async fn newest_records(shared: &Shared, topic: &Topic) -> Result<Vec<ConsumerRe
         let parts = record.headers.iter().filter_map(|header| header.value.as_ref()).chain(&record.value);
         size_of::<ConsumerRecord>() + parts.map(Bytes::len).sum::<usize>()
     };
+    // The map is ordered by time, so its first entry is the oldest record.
     let mut newest = BTreeMap::new();
     let mut newest_ms: BTreeMap<i32, i64> = BTreeMap::new();
     let mut bytes = 0;
     while let Some(records) = reader.next().await? {
+        // `end_of` finds the marker with which a connector ends a new read of its source. That record is no row.
         for record in records.iter().filter(|record| record.value.is_some() && end_of(record).is_none()) {
             // Within a partition, the offsets decide.
+            // So a record counts with the highest timestamp of its partition so far.
             let time_ms = newest_ms.entry(record.partition.partition).or_default();
             *time_ms = record.timestamp_ms.max(*time_ms);
             let copy = detached(record);
@@ -207,6 +232,7 @@ async fn newest_records(shared: &Shared, topic: &Topic) -> Result<Vec<ConsumerRe
 }
 
 /// A copy that does not keep the whole fetch response in memory.
+/// It has no key, because keys do not affect the columns.
 fn detached(record: &ConsumerRecord) -> ConsumerRecord {
     let mut copy = ConsumerRecord { key: None, ..record.clone() };
     let headers = copy.headers.iter_mut().flat_map(|header| header.value.iter_mut().chain([&mut header.key]));

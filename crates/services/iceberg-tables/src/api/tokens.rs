@@ -38,7 +38,9 @@ impl TokenAccess {
         TokenAccess { passwords, lake, key: OnceCell::new() }
     }
 
+    /// The key of the tokens. The first process that needs it creates its file with random bytes.
     async fn key(&self) -> Result<&LessSafeKey, HttpError> {
+        // Only the built-in catalog has a root directory in the store.
         let root = self.lake.root.as_ref().ok_or_else(|| HttpError::new(401, "this service issues no tokens"))?;
         let load = || async {
             let path = format!("{}/{KEY_FILE}", root.location());
@@ -56,9 +58,11 @@ impl TokenAccess {
         self.key.get_or_try_init(load).await
     }
 
+    /// Creates a token that holds these credentials. It does not verify them.
     pub(crate) async fn seal(&self, user: &str, password: &str) -> Result<String, HttpError> {
         let expiry_ms = self.lake.clock.now_ms() + LIFETIME_SECONDS * 1000;
         let mut content = json!([expiry_ms, user, password]).to_string().into_bytes();
+        // The JSON parser ignores the trailing spaces.
         content.resize(content.len().next_multiple_of(PADDING_BYTES), b' ');
         let nonce = runtime::random_bytes::<NONCE_LEN>();
         let sealed =
@@ -67,6 +71,7 @@ impl TokenAccess {
         Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode([&nonce[..], &content].concat())))
     }
 
+    /// Decrypts a token without its prefix. The caller must still verify the password.
     async fn open(&self, encoded: &str) -> Result<Credentials, HttpError> {
         let key = self.key().await?;
         let decrypt = || {
@@ -84,6 +89,7 @@ impl TokenAccess {
     }
 }
 
+/// Splits the `USER:PASSWORD` of HTTP Basic authentication.
 fn split(decoded: Vec<u8>) -> Option<(String, String)> {
     let text = String::from_utf8(decoded).ok()?;
     let (user, password) = text.split_once(':')?;
@@ -115,11 +121,12 @@ pub(super) async fn issue(access: &TokenAccess, headers: &HeaderMap, body: &Body
     if !matches!(form.get("grant_type"), Some("client_credentials" | TOKEN_EXCHANGE)) {
         return failed(StatusCode::BAD_REQUEST, "unsupported_grant_type", "use the grant type client_credentials");
     }
+
     let in_header =
         || split(STANDARD.decode(headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?).ok()?);
     let in_form =
         form.get("client_id").zip(form.get("client_secret")).map(|(id, secret)| (id.to_owned(), secret.to_owned()));
-    // SASL/PLAIN separates its fields with NUL.
+    // A password is verified with SASL/PLAIN, which separates its fields with NUL. So neither field may contain one.
     let is_valid = |(user, password): &(String, String)| !user.contains('\0') && !password.contains('\0');
     let Some((user, password)) = in_form.or_else(in_header).filter(is_valid) else {
         return failed(
@@ -128,7 +135,9 @@ pub(super) async fn issue(access: &TokenAccess, headers: &HeaderMap, body: &Body
             "send a Kafka user's name and password as the client",
         );
     };
+
     let sealed = async {
+        // This only verifies the password. The ACLs are checked at each request that presents the token.
         access.passwords.authenticate(Credentials::Basic { user: user.clone(), password: password.clone() }).await?;
         access.seal(&user, &password).await
     };

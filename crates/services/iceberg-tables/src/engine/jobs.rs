@@ -11,6 +11,7 @@ use crate::topics::is_standby;
 use crate::writer::{Need, Writer};
 
 pub(super) enum Job {
+    /// Loads the table and creates its writer.
     Open(Arc<TableState>),
     /// Provides what is needed, and then appends the record that has needed it.
     Provide(Box<Writer>, Need, Option<ConsumerRecord>),
@@ -19,17 +20,21 @@ pub(super) enum Job {
 }
 
 impl Job {
+    /// Returns the writer, ready for more records. An error ends the writer. `Error::Dormant` is no failure: it means
+    /// that this process should not write the table at present.
     pub(super) async fn run(self, shared: &Shared, name: &str) -> Result<Box<Writer>> {
         match self {
             Job::Open(state) => {
                 // The list of enabled topics lags. A table that was disabled and dropped since must not be rebuilt.
                 let topic =
                     shared.describe_whole(name).await?.filter(|topic| topic.is_enabled).ok_or(Error::Dormant)?;
+                // The table of a mirror's read-only copy is written by the primary cluster.
                 if is_standby(&shared.admin, name).await? {
                     return Err(Error::Dormant);
                 }
                 let mut writer = Writer::open(shared.lake.clone(), state, Arc::new(topic)).await?;
-                // A name can mislead, so it ends no table that exists.
+                // A topic that is named like a service's internal topic gets no table. A name can mislead, so it
+                // ends no table that exists. Providing `Need::Exclusion` always fails.
                 if writer.topic.has_service_name && !writer.has_table() {
                     provide(shared, &mut writer, Need::Exclusion).await?;
                 }
@@ -37,6 +42,7 @@ impl Job {
             }
             Job::Provide(mut writer, mut need, record) => loop {
                 provide(shared, &mut writer, need).await?;
+                // The record may need something else next, such as a table after its schema.
                 match record.as_ref().map(|record| writer.append(record)) {
                     Some(Err(next)) => need = next,
                     _ => return Ok(writer),
@@ -52,12 +58,15 @@ impl Job {
     }
 }
 
+/// Lets the writer do what it needs, after the steps that involve the whole service.
 async fn provide(shared: &Shared, writer: &mut Writer, need: Need) -> Result<()> {
+    // Both needs commit. `confirm` first checks that the topic has not been recreated since the writer was opened.
     if matches!(need, Need::Commit | Need::Stop) && writer.has_changes() {
         shared.confirm(&writer.topic).await?;
     }
     if matches!(need, Need::Exclusion) && !writer.has_table() {
         tracing::info!(topic = writer.topic.name, "the pattern `topics` leaves out the topic of a service");
+        // From the next listing on, the pattern no longer enables a topic with this id.
         shared.service_topics.lock().insert(writer.topic.id);
     }
     writer.provide(need).await

@@ -9,6 +9,9 @@
 //!
 //! Only the partitions of a table in `Reading` are fetched. A closed table has no writer, no assignment and no memory, so
 //! any number of them can wait for a catalog or an operator. Few are busy at a time.
+//!
+//! Problems are reported as conditions, such as `table-stalled`. A `Raiser` holds conditions until they are cleared,
+//! and a `Retry` also computes the back-off. A table "differs" if it may have rows that its topic lacks.
 
 mod jobs;
 mod ranges;
@@ -79,11 +82,13 @@ struct Slot {
     retry: Retry,
     /// The number of commits when the last failure happened.
     failed_at: Option<u64>,
+    /// The last writer ended with `Error::Stopped`, which needs an operator's decision.
     was_stopped: bool,
     /// It holds `table-differs`, and the conditions about errors in rows.
     difference: Raiser,
     /// It holds `table-stalled` while a leader does not respond, and the writer continues with the other partitions.
     silent_leader: Raiser,
+    /// The scans of the log that find the keys whose deletes the writer has missed.
     scans: Scans,
 }
 
@@ -98,12 +103,15 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
+    /// Reads records and runs jobs until `stop` is cancelled, and then commits what is buffered.
     pub(crate) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
         let mut engine = Engine { shared, slots: HashMap::new(), consumer: None, jobs: JoinSet::new(), memory: 0 };
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
+            // The allocator keeps freed memory for a while. A purge returns it to the system if the process is too
+            // large.
             if let Some(resident_bytes) = engine.shared.config.purge_above_bytes
                 && runtime::heap::has_allocated(HEAP_CHECK_BYTES)
             {
@@ -112,6 +120,7 @@ impl Engine {
 
             let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
             let consumer = engine.consumer.as_mut().filter(|_| may_read);
+            // Without a consumer, this yields `None`, which disables its branch below.
             let record = async { Some(consumer?.stream().next().await) };
             tokio::select! {
                 biased;
@@ -121,6 +130,7 @@ impl Engine {
                     engine.schedule();
                 }
                 _ = ticks.tick() => {
+                    // `follow` applies the changes of the topics, of the group and of the consumer's positions.
                     engine.follow();
                     engine.schedule();
                 }
@@ -138,12 +148,14 @@ impl Engine {
         let _ = tokio::time::timeout(STOP_TIMEOUT, engine.commit_all()).await;
     }
 
+    /// Commits and closes all writers, with at most `MAX_JOBS` jobs at a time. Returns when no job is left.
     async fn commit_all(&mut self) {
         loop {
             let reading = self.slots.iter().filter(|(_, slot)| matches!(slot.phase, Phase::Reading(_)));
             let names: Vec<String> =
                 reading.map(|(name, _)| name.clone()).take(MAX_JOBS.saturating_sub(self.jobs.len())).collect();
             for name in names.iter() {
+                // `Dormant` closes the writer without raising a condition.
                 self.start(name, |writer| Job::Close(writer, Error::Dormant));
             }
             let Some(Ok((name, outcome))) = self.jobs.join_next().await else { return };
@@ -152,6 +164,7 @@ impl Engine {
     }
 
     /// Appends the records that have arrived, until one needs a job.
+    /// It also stops after `MAX_BURST` records or at the memory limit, and never waits for a fetch.
     fn read(
         &mut self,
         first: std::result::Result<ConsumerRecord, ConsumerError>,
@@ -166,12 +179,14 @@ impl Engine {
                 unreachable!("the partitions of other tables are paused or not assigned");
             };
             if let Err(need) = writer.append(&record) {
+                // The stream borrows the consumer, which `start` needs to pause the table's partitions.
                 drop(stream);
                 let name = record.partition.topic.clone();
                 self.start(&name, |writer| Job::Provide(writer, need, Some(record)));
                 break;
             }
 
+            // `memory` is the writer's previous share of the total.
             self.memory = self.memory - *memory + writer.memory();
             *memory = writer.memory();
             if count == MAX_BURST || self.memory > self.shared.config.buffer_bytes {
@@ -184,6 +199,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Continues a table after a truncation of its log, and closes it after any other error of its topic.
     async fn on_consumer_error(&mut self, error: ConsumerError) {
         let name = match &error {
             ConsumerError::Topic { topic, .. } => Some(topic.as_str()),
@@ -193,14 +209,18 @@ impl Engine {
         let (Some(name), Some(Slot { phase: Phase::Reading(writer), scans, .. })) = (name, slot) else {
             // If it lasts, the tables report that they do not move.
             tracing::debug!(%error, "the consumer of the tables has failed");
+            // The pause keeps an error that repeats at once from making the loop spin.
             return tokio::time::sleep(TICK / 10).await;
         };
         match &error {
             ConsumerError::Truncated { partition, end, .. } => {
                 tracing::warn!(%partition, end, "the log was truncated below what its table has read");
+                // `end` is where the new log diverges. If that is unknown, the table reads the partition again from
+                // offset 0.
                 writer.rewind(partition.partition, end.unwrap_or(0));
                 scans.cancel();
                 if let Some(consumer) = &mut self.consumer {
+                    // A seek fails only for a partition that is not assigned.
                     let _ = consumer.seek(partition, end.unwrap_or(0));
                 }
             }
@@ -222,6 +242,7 @@ impl Engine {
         self.spawn(name, job(writer));
     }
 
+    /// Runs a job in its own task. A panic becomes an error of that table alone.
     fn spawn(&mut self, name: &str, job: Job) {
         let shared = self.shared.clone();
         let name = name.to_owned();
@@ -234,6 +255,7 @@ impl Engine {
         });
     }
 
+    /// Takes the result of a job. The table reads again if the job has returned its writer, and is closed otherwise.
     fn finish(&mut self, name: &str, outcome: Result<Box<Writer>>) {
         let Some(slot) = self.slots.get_mut(name) else { return };
         let writer = match outcome {
@@ -247,11 +269,13 @@ impl Engine {
         // The duration of a job does not count as time without records.
         slot.moved.0 += slot.worked.elapsed();
         slot.worked = Instant::now();
+        // A table without assigned partitions has just been opened.
         if slot.partitions.is_empty() {
             slot.opened = slot.worked;
             slot.moved.0 = slot.worked;
         }
 
+        // Opening a writer proves that a stop is over. Any other failure is over only after a new commit.
         if std::mem::take(&mut slot.was_stopped)
             || slot.failed_at.is_some_and(|commits| slot.state.commits.load(Relaxed) > commits)
         {
@@ -262,6 +286,7 @@ impl Engine {
         slot.difference
             .set(difference.chain(writer.committed.errors.iter().map(|error| error.condition(&writer.topic))));
 
+        // Maintenance works on the tables in `writing`.
         self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
         slot.phase = Phase::Reading(writer);
         if let Some(consumer) = &mut self.consumer {
@@ -274,8 +299,11 @@ impl Engine {
     fn close(&mut self, name: &str, error: &Error) {
         let Some(slot) = self.slots.get_mut(name) else { return };
         let was_stopped = std::mem::replace(&mut slot.was_stopped, matches!(error, Error::Stopped(_)));
+        // The error decides which condition is raised, and how long the table stays closed.
         let pause = match error {
+            // The table was changed elsewhere, which is no failure. A new writer starts from its present state.
             Error::Superseded => TICK,
+            // This process should not write the table, so there is nothing to report.
             Error::Dormant | Error::OfService => {
                 slot.recover();
                 RECHECK_INTERVAL
@@ -284,14 +312,19 @@ impl Engine {
             // commits.
             Error::Stopped(_) if !was_stopped => TICK,
             // Only the cause has the remedy. After the `drop` that `table-stopped` offers, the table would stop again.
+            // `UNPROVEN` starts the cause if a connector cannot prove which column of its source is which.
             Error::Stopped(cause) if cause.starts_with(crate::writer::UNPROVEN) => {
                 slot.retry.lasting(TABLE_STALLED.because(cause).topic(name)).min(RECHECK_INTERVAL)
             }
+            // `lasting` announces the condition at once, and `passing` only if the failure continues. Both return the
+            // back-off.
             Error::Stopped(cause) => slot.retry.lasting(TABLE_STOPPED.because(cause).topic(name)).min(RECHECK_INTERVAL),
             _ => slot.retry.passing(TABLE_STALLED.because(error).topic(name).waiting_for_store(error.is_of_store())),
         };
+
         slot.failed_at = (slot.retry.failures() > 0).then(|| slot.state.commits.load(Relaxed));
         tracing::debug!(topic = name, %error, "closed the writer of a table");
+        // Maintenance leaves such a table alone. After a transient failure, it continues.
         if matches!(error, Error::Dormant | Error::Stopped(_)) {
             self.shared.writing.lock().remove(name);
         }
@@ -308,6 +341,7 @@ impl Engine {
     /// Starts to read the partitions that a table's writer knows and the consumer does not.
     fn assign_new_partitions(&mut self, name: &str) {
         let Some(Slot { phase: Phase::Reading(writer), partitions, .. }) = self.slots.get_mut(name) else { return };
+        // `partitions` has the first partitions in order. A restored topic can have fewer than the table has positions.
         let known = writer.progress.positions.iter().take(writer.topic.logs.len()).enumerate().skip(partitions.len());
         let new: Vec<(TopicPartition, Position)> =
             known.map(|(index, position)| (TopicPartition::new(name, index as i32), *position)).collect();
@@ -316,6 +350,7 @@ impl Engine {
         }
         partitions.extend(new.iter().map(|(partition, _)| partition.clone()));
         self.assign();
+        // With the leader epoch, the consumer detects a truncation of the log below the table's offset.
         for (partition, Position(offset, epoch)) in new {
             if let Some(Err(error)) =
                 self.consumer.as_mut().map(|consumer| consumer.seek_with_epoch(&partition, offset, epoch))
@@ -325,6 +360,7 @@ impl Engine {
         }
     }
 
+    /// Assigns the partitions of all tables to the consumer, which is created or dropped as needed.
     fn assign(&mut self) {
         let partitions: Vec<TopicPartition> = self.slots.values().flat_map(|slot| slot.partitions.clone()).collect();
         if partitions.is_empty() {
@@ -339,6 +375,7 @@ impl Engine {
 
 /// The condition for a difference. Its cause shows what repairs it.
 fn differs(topic: &str, cause: &str, url: &str) -> Condition {
+    // A cause that knows the exact command has it in backticks.
     let command = cause.split('`').find(|part| part.starts_with("vltava connect snapshot "));
     let repair = if let Some(command) = command {
         format!("read the source table again with `{command}`")
@@ -361,6 +398,7 @@ fn differs(topic: &str, cause: &str, url: &str) -> Condition {
 }
 
 impl Slot {
+    /// Clears the table's failure condition and resets its back-off.
     fn recover(&mut self) {
         self.failed_at = None;
         self.retry.succeeded();

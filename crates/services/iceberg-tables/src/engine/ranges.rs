@@ -19,6 +19,7 @@ pub(crate) struct RangeReader {
     consumer: Consumer,
     /// What is left of each range.
     open: BTreeMap<TopicPartition, Range<i64>>,
+    /// When a position last advanced.
     moved: Instant,
 }
 
@@ -34,13 +35,17 @@ impl RangeReader {
     }
 
     /// The next records, which can go beyond their range. `None` at the end of all ranges.
+    /// A result can be empty. Fails if no position has advanced for `READ_TIMEOUT`.
     pub(crate) async fn next(&mut self) -> Result<Option<ConsumerRecords>> {
         if self.open.is_empty() {
             return Ok(None);
         }
+        // A poll that has records ready need not yield, so a long read would keep other tasks from running.
         tokio::task::yield_now().await;
         let records = self.consumer.poll(TICK).await.map_err(failed)?;
 
+        // The positions also pass offsets without records, such as transaction markers, which the records would not
+        // show.
         for (partition, position) in self.consumer.positions() {
             let Some(range) = self.open.get_mut(&partition).filter(|range| range.start != position.offset) else {
                 continue;

@@ -1,4 +1,7 @@
 //! Reads a topic again for a writer that must reconcile its table with the log. The writer continues meanwhile.
+//!
+//! A writer has "doubts" if it may have missed deletes, as when compaction has removed a tombstone before it was read.
+//! A scan collects the keys that the log still has, and the writer then removes the rows of the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +29,7 @@ pub(super) struct Scans {
     /// It also returns how long it has read.
     running: Option<AbortOnDropHandle<(Result<LogKeys>, Duration)>>,
     not_before: Instant,
+    /// It holds the condition `table-unmaintained` while the scans fail.
     failure: Raiser,
 }
 
@@ -44,6 +48,7 @@ impl Scans {
     pub(super) fn follow(&mut self, shared: &Arc<Shared>, writer: &mut Writer) {
         let now = Instant::now();
         if writer.progress.doubts.is_empty() {
+            // Without doubts, an earlier failure no longer matters.
             self.failure.set(None);
         }
         let Some(running) = &mut self.running else {
@@ -51,6 +56,7 @@ impl Scans {
             self.running = scan.map(|scan| AbortOnDropHandle::new(tokio::spawn(run(shared.clone(), scan))));
             return;
         };
+        // This polls the task once, and returns if it is still running.
         let Some(joined) = running.now_or_never() else { return };
         let panicked = |_| (Err(Error::Unavailable("it has panicked; see the log".to_owned())), Duration::ZERO);
         let (outcome, duration) = joined.unwrap_or_else(panicked);
@@ -66,12 +72,14 @@ impl Scans {
     }
 }
 
+/// Scans the log, after any scan of another table. The returned duration excludes that wait.
 async fn run(shared: Arc<Shared>, scan: LogScan) -> (Result<LogKeys>, Duration) {
     let _only_scan = shared.scanning.lock().await;
     let start = Instant::now();
     (read(&shared, scan).await, start.elapsed())
 }
 
+/// Feeds the scan with the records of its ranges, and returns their keys.
 async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     let name = scan.topic.name.clone();
     let mut specs = Vec::new();
@@ -85,6 +93,7 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     let mut ranges = BTreeMap::new();
     for (partition, listed) in shared.admin.list_offsets(specs, IsolationLevel::ReadCommitted).await {
         let end = ends[&partition];
+        // Without an offset, no record is as new as the requested time, so the range is empty.
         let start = listed.map_err(failed)?.offset.unwrap_or(end);
         scan.begin_at(partition.partition, start);
         ranges.insert(partition, start..end);
@@ -97,6 +106,7 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         }
     }
 
+    // The new description shows whether the log has been truncated, trimmed or recreated during the scan.
     let topic = shared.describe_whole(&name).await?.ok_or_else(|| failed("it has been deleted"))?;
     scan.finish(&topic)
 }

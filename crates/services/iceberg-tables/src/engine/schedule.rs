@@ -32,29 +32,37 @@ impl Engine {
         let topics = shared.topics.borrow().clone();
         let members = shared.members.borrow().clone();
 
+        // The members of the group divide the topics. `owns` is true for those of this process.
         for name in topics.keys().filter(|name| members.owns(name)) {
             if !self.slots.contains_key(name) {
                 self.add(name, now);
             }
         }
 
+        // The consumer also passes offsets without records, such as transaction markers. The writers' offsets follow
+        // it.
         for (partition, next) in self.consumer.iter().flat_map(vltava_client::Consumer::positions) {
             if let Some(Slot { phase: Phase::Reading(writer), .. }) = self.slots.get_mut(&*partition.topic) {
                 writer.skip_to(partition.partition, Position(next.offset, next.leader_epoch));
             }
         }
 
+        // These tables were dropped, resumed or reset through the API, so their writers are outdated.
         let changed = std::mem::take(&mut *shared.changed.lock());
         for name in self.slots.keys().cloned().collect::<Vec<_>>() {
             let topic = topics.get(&name);
             let has_room = self.jobs.len() < MAX_SCHEDULED_JOBS;
             let Some(slot) = self.slots.get_mut(&name) else { continue };
+            // The second value is `None` if this process should no longer write the table. `Dormant` and `Superseded`
+            // close a writer without raising a condition.
             match (&mut slot.phase, topic.filter(|_| members.owns(&name))) {
+                // A job has the writer, so the note of a change is kept for a later tick.
                 (Phase::Busy, _) => shared.changed.lock().extend(changed.get(&name).cloned()),
                 (Phase::Closed(_), None) => self.remove(&name),
                 (Phase::Closed(_), Some(topic)) => slot.state.measure_lag(topic),
                 // The new owner reads the rest again.
                 (Phase::Reading(_), None) if topic.is_some() => self.close(&name, &Error::Dormant),
+                // The topic is disabled or deleted, so the writer commits what it has as soon as a job is free.
                 (Phase::Reading(_), None) if has_room => self.start(&name, |writer| Job::Close(writer, Error::Dormant)),
                 (Phase::Reading(_), None) => {}
                 (Phase::Reading(_), Some(_)) if changed.contains(&name) => self.close(&name, &Error::Superseded),
@@ -65,11 +73,13 @@ impl Engine {
                             continue;
                         }
                         writer.observe(topic.clone());
+                        // Maintenance takes the table's retention from `writing`.
                         shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
                     }
 
                     let stalled = |cause| TABLE_STALLED.because(cause).topic(&name).key("partitions");
                     slot.silent_leader.set(topic.log_failure.as_ref().map(stalled));
+                    // This starts or completes a scan of the log, if the writer may have missed deletes.
                     slot.scans.follow(&shared, writer);
                     if slot.is_stuck(now) {
                         let error = Error::Unavailable("the brokers do not return its records".to_owned());
@@ -83,6 +93,7 @@ impl Engine {
         shared.buffered_bytes.store(self.memory, Relaxed);
     }
 
+    /// Adds a table that is closed, and due to be opened at once.
     fn add(&mut self, name: &str, now: Instant) {
         let state = Arc::new(TableState::new(&self.shared.lake));
         self.shared.assigned.lock().insert(name.to_owned(), state.clone());
@@ -127,6 +138,7 @@ impl Engine {
                     slot.committed = if writer.has_changes() { Some(now) } else { slot.committed };
                     self.start(&name, |writer| Job::Provide(writer, Need::Commit, None));
                 }
+                // A busy table is never due, so this one is closed.
                 _ => {
                     slot.phase = Phase::Busy;
                     let job = Job::Open(slot.state.clone());
@@ -142,7 +154,9 @@ impl Engine {
             return;
         }
         let is_reading = |slot: &Slot| matches!(slot.phase, Phase::Reading(_));
+        // Busy writers are already being flushed or committed, so only the memory of the others counts.
         let mut idle_memory: usize = self.slots.values().filter(|slot| is_reading(slot)).map(|slot| slot.memory).sum();
+        // Going down to three quarters leaves room to read before the limit is reached again.
         while idle_memory > self.shared.config.buffer_bytes / 4 * 3 && self.jobs.len() < MAX_JOBS {
             let largest = self.slots.iter().filter(|(_, slot)| is_reading(slot)).max_by_key(|(_, slot)| slot.memory);
             let Some((name, memory)) = largest.map(|(name, slot)| (name.clone(), slot.memory)) else { return };
@@ -157,6 +171,7 @@ impl Engine {
 
 impl Slot {
     /// When it is opened, committed or checked next.
+    /// `None` while a job runs, or while the writer defers its commit.
     fn due(&self, now: Instant) -> Option<Instant> {
         let writer = match &self.phase {
             Phase::Closed(until) => return Some(*until),
@@ -165,6 +180,8 @@ impl Slot {
         };
         let interval = writer.topic.options.commit_interval;
         if !writer.has_changes() {
+            // A table with a reported difference or errors is checked often, so that a `resume` through another process
+            // soon ends its conditions.
             let has_difference = writer.committed.difference.is_some() || !writer.committed.errors.is_empty();
             return Some(
                 self.worked
@@ -172,15 +189,19 @@ impl Slot {
             );
         }
         Some(match self.committed {
+            // Old pending files must be committed before maintenance deletes them as orphans. The end of a connector's
+            // new read of its source needs a commit before the next record.
             _ if writer.has_old_files() || writer.has_ended_read() => now,
             _ if writer.progress.difference != writer.committed.difference => now,
+            // During such a read of a table without a key, a commit would show the old and the new rows together.
             _ if writer.defers_commit() => return None,
             Some(committed) => committed + interval,
             None => self.opened + FIRST_COMMIT_DELAY,
         })
     }
 
-    /// Also updates the lag, and ends a condition whose table has nothing left to do.
+    /// Whether the table has records to read, but its offsets have not moved for `READ_TIMEOUT`. Also updates the lag,
+    /// and ends a condition whose table has nothing left to do.
     fn is_stuck(&mut self, now: Instant) -> bool {
         let Phase::Reading(writer) = &self.phase else { return false };
         let offsets = writer.progress.offset_sum();

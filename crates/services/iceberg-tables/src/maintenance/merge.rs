@@ -1,4 +1,7 @@
 //! Merges small files, rewrites those with many deleted rows, and removes those beyond the table's retention.
+//!
+//! A row is deleted by a position delete file, which names it by its data file and its position there. A "narrow" file
+//! lacks so many columns within lists that their nulls would take too much memory in the current schema.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,7 +37,8 @@ struct Input {
     first: u32,
 }
 
-/// Returns false if there may be more to do.
+/// Maintains the table of the topic `name` in up to `MAX_MERGES` steps of one commit each. Returns true if nothing is
+/// left to do, and false if there may be more.
 pub(crate) async fn merge_and_trim(
     lake: &Lake,
     state: &TableState,
@@ -45,8 +49,11 @@ pub(crate) async fn merge_and_trim(
         let Some(table) = lake.load_own(state, name).await? else { return Ok(true) };
         let schema = table.metadata.schema()?;
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+        // Each file gets the upper bound of its records' timestamps, in microseconds.
         let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
 
+        // Retention applies only to append tables. The row of an upsert table is the current one of its key, however
+        // old.
         let retention_ms = retention_ms.filter(|_| Mode::of(&table) == Some(Mode::Append));
         let cutoff =
             retention_ms.map(|retention_ms| lake.clock.now_ms().saturating_sub(retention_ms).saturating_mul(1000));
@@ -65,7 +72,8 @@ pub(crate) async fn merge_and_trim(
             continue;
         }
 
-        // The table reports this as a difference.
+        // After a rollback to before a rebuild, files may have columns that the schema has lost, and a merge would drop
+        // their values for good. The table reports this as a difference.
         if Progress::of(&table)?.is_some_and(|progress| progress.predates_reset()) {
             return Ok(true);
         }
@@ -77,6 +85,7 @@ pub(crate) async fn merge_and_trim(
         let begun_ms = lake.clock.now_ms();
         let rewritten = rewrite(&table, &schema, &live, &group, &mut narrow).await;
         *state.narrow_files.lock() = narrow;
+        // `None` means that all files of the group were narrow, so the next plan leaves them out.
         let Some((file, inputs)) = rewritten? else { continue };
         if commit(lake, state, name, Work::Merge { file: &file, inputs: &inputs, begun_ms }).await? {
             state.merged_files.fetch_add(inputs.len() as u64, Relaxed);
@@ -87,6 +96,7 @@ pub(crate) async fn merge_and_trim(
 }
 
 /// The files that should become one. Merging only those of similar size rewrites a row about three times.
+/// Without enough small files, it chooses one file with many deleted rows.
 fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String>) -> Option<Vec<&'a LiveFile>> {
     // A new file would escape these deletes, which apply only to older ones.
     if live.has_equality_deletes {
@@ -97,6 +107,8 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
     for data in
         readable().filter(|data| data.file.bytes <= settings.target_bytes / 2 && !narrow.contains(&data.file.path))
     {
+        // A class has the files of one table partition with the same number of digits in their size. All below 1 MB are
+        // in the lowest.
         classes.entry((data.file.bytes.max(100_000).ilog10(), &data.file.partition)).or_default().push(data);
     }
     if let Some(mut files) = classes.into_values().find(|files| files.len() >= settings.min_files) {
@@ -108,6 +120,7 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
         });
         return Some(files);
     }
+
     let deleted =
         |data: &LiveFile| live.deletes_of(data).iter().map(|deletes| deletes.file.rows).fold(0, i64::saturating_add);
     let is_sparse = |data: &&LiveFile| {
@@ -116,6 +129,7 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
     readable().find(is_sparse).map(|data| vec![data])
 }
 
+/// The sorted paths of the delete files that may apply to a data file. A change of the list shows new deletes.
 fn delete_paths(live: &LiveFiles, data: &LiveFile) -> Vec<String> {
     let mut paths: Vec<String> = live.all_deletes_of(data).map(|deletes| deletes.file.path.clone()).collect();
     paths.sort_unstable();
@@ -124,6 +138,7 @@ fn delete_paths(live: &LiveFiles, data: &LiveFile) -> Vec<String> {
 
 /// Writes the live rows of the files in their order. It leaves out the narrow files, and adds them to `narrow`. One that
 /// is rewritten alone keeps its columns.
+/// Returns the new file and the files that it replaces, or `None` if all were left out.
 async fn rewrite(
     table: &Table,
     schema: &Schema,
@@ -155,6 +170,7 @@ async fn rewrite(
                 .get(deleted.partition_point(|position| *position < rows.start))
                 .is_some_and(|position| *position < rows.end);
             if !has_deletes && bytes >= MIN_COPIED_BYTES && writer.can_copy(&reader) {
+                // The buffered rows go first, because later deletes are mapped to the new file by the rows' order.
                 writer.write(std::mem::replace(&mut batch, Batch::of(schema))).await?;
                 writer.copy_group(&reader, index).await?;
                 continue;
@@ -201,6 +217,7 @@ enum Work<'a> {
 }
 
 /// Returns false if the table has changed so that the work is void. That includes an attempt whose response was lost.
+/// Retries after any error of the catalog or the store.
 async fn commit(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
     let mut failures = 0;
     loop {
@@ -212,10 +229,13 @@ async fn commit(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> 
     }
 }
 
+/// Applies the work to the table's current version. Returns false if the work no longer applies to it.
 async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
+    // The writer holds the same lock during its commits, so the two do not conflict.
     let _writer_waits = state.index.lock().await;
     let Some(table) = lake.load_own(state, name).await? else { return Ok(false) };
-    let live = table.live_files(0).await?;
+    let no_bounded_column = 0;
+    let live = table.live_files(no_bounded_column).await?;
     let by_path: HashMap<&str, &LiveFile> = live.data.iter().map(|data| (data.file.path.as_str(), data)).collect();
 
     let paths: Vec<&String> = match work {
@@ -224,6 +244,7 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
         Work::Merge { inputs, .. } => inputs.iter().map(|input| &input.path).collect(),
     };
     let replaced: Option<Vec<&LiveFile>> = paths.iter().map(|path| by_path.get(path.as_str()).copied()).collect();
+    // A file has left the table since the work was planned.
     let Some(replaced) = replaced else { return Ok(false) };
 
     let mut change = Change::default();
@@ -233,10 +254,12 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
     }
 
     if let Work::Merge { file, inputs, begun_ms } = work {
+        // An older file may already have been deleted as an orphan.
         if !lake.is_fresh(begun_ms) {
             return Err(Error::Unavailable("a merge took longer than half of `orphan.retention.ms`".to_owned()));
         }
 
+        // Rows that were deleted during the merge must be deleted in the new file too.
         let mut positions = Vec::new();
         for (input, data) in inputs.iter().zip(&replaced) {
             if delete_paths(&live, data) != input.delete_paths {
@@ -247,11 +270,13 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
             }
         }
 
+        // Another engine has added these since the plan. They would not apply to the new file.
         if live.has_equality_deletes {
             return Ok(false);
         }
 
         change.keeps_rows = true;
+        // If all rows have been deleted meanwhile, the new file is not added.
         if (positions.len() as i64) < file.rows {
             change.added.push(file.clone());
             if !positions.is_empty() {
@@ -264,6 +289,7 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
         change.removed.push(data);
         change.removed.extend(live.deletes_of(data));
     }
+    // The snapshot repeats the table's progress, because maintenance moves no offset.
     lake.commit(&table, change, Progress::of(&table)?.as_ref()).await.map(|_| true)
 }
 
@@ -271,6 +297,8 @@ impl Input {
     /// The positions in the new file of the rows that were deleted during the merge. `None` if a deleted row is back, as
     /// after a rollback.
     fn later_deletes(&self, deleted: &[u32]) -> Option<Vec<u32>> {
+        // A failed search means that the row was kept, and returns the number of rows before it that the merge has left
+        // out.
         let later = deleted
             .iter()
             .filter_map(|position| Some(self.first + position - self.deleted.binary_search(position).err()? as u32));

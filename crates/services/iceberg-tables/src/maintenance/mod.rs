@@ -23,13 +23,17 @@ use crate::Shared;
 struct History {
     /// The number of commits at the last merge that has left nothing to do.
     commits: Option<u64>,
+    /// When the last sweep succeeded. A sweep deletes the files that no snapshot needs.
     swept: Instant,
     /// Ends with the table's assignment.
+    /// It holds the condition `table-unmaintained`.
     raiser: Raiser,
 }
 
+/// At each interval, merges the files of the tables that have new commits, and sweeps those that are due.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let settings = shared.lake.maintenance;
+    // So an unreferenced file outlives `orphan.retention.ms` by about a quarter of it.
     let sweep_interval = Duration::from_millis(settings.orphan_retention_ms.unsigned_abs() / 4);
     let mut histories: HashMap<String, History> = HashMap::new();
 
@@ -42,6 +46,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for (name, retention_ms) in tables {
             let Some(state) = shared.assigned.lock().get(&name).cloned() else { continue };
             // A process that restarts often must sweep too, and not all its tables at once.
+            // So the first sweep comes after a random part of the interval.
             let earlier = sweep_interval.mul_f64(shared.lake.random.next_u64() as f64 / u64::MAX as f64);
             let history = histories.entry(name.clone()).or_insert_with(|| History {
                 commits: None,
@@ -71,6 +76,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 Err(_) => Err("it has panicked; see the log".to_owned()),
             };
 
+            // `Ok(true)` means that nothing is left to merge, so the table is skipped until it has another commit or a
+            // sweep is due.
             history.commits = (outcome == Ok(true)).then_some(commits);
             match outcome {
                 Ok(_) if sweeps => history.swept = Instant::now(),
@@ -79,6 +86,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
 
             let failure = outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name));
+            // An outage of the object store explains the condition only if a request to the store has failed.
             history.raiser.set(failure.map(|condition| condition.waiting_for_store(is_of_store)));
         }
     }

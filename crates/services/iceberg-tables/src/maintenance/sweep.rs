@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::progress::Progress;
 
+/// Expires the old snapshots of the table of the topic `name`, and deletes its old files that no snapshot refers to.
 pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result<()> {
     let Some(mut table) = lake.load_own(state, name).await? else { return Ok(()) };
     // A table without commits expires no snapshot by itself.
@@ -19,6 +20,7 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
     table.expire(lake.maintenance.expiry, &mut commit);
     if !commit.updates.is_empty() {
         match lake.catalog.commit(&table, &commit).await {
+            // The table has changed since the load. The loaded version still refers to the old files, so they stay.
             Err(iceberg::Error::Conflict(_)) => {}
             committed => table = committed?,
         }
@@ -41,13 +43,16 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
     table.remove_referenced(&mut orphans).await?;
 
     let snapshot_ms = table.metadata.snapshot().map_or(0, |snapshot| snapshot.timestamp_ms);
+    // An orphan that was not too old at the last snapshot needs an empty snapshot first, which fences a paused writer.
     // The empty snapshot leaves a manifest list behind. So only data justifies one. Otherwise an idle table would keep
     // getting snapshots.
     let has_recent_data = orphans.iter().any(|path| path.ends_with(".parquet") && !is_old_at(path, snapshot_ms));
     let is_fenced = has_recent_data && {
+        // This process's writer holds the same lock during its commits.
         let _writer_waits = state.index.lock().await;
         let change = Change { keeps_rows: true, ..Change::default() };
         match lake.commit(&table, change, Progress::of(&table)?.as_ref()).await {
+            // Those orphans then wait for the next sweep.
             Err(Error::Table(iceberg::Error::Conflict(_))) => false,
             committed => committed.map(|_| true)?,
         }

@@ -1,4 +1,8 @@
 //! Matches a declared type with the table's columns, and finds the changes of the schema that it needs.
+//!
+//! A `Shape` is a type that a record's schema declares, and a `Field` is a column of the table or a part of one. A
+//! field of the records has several columns if its type has changed. A column is "chosen" if a user has set its type.
+//! `a.includes(b)` means that `a` is `b` or one of Iceberg's promotions of it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,6 +65,8 @@ pub(super) struct Binder<'a> {
 }
 
 impl Binder<'_> {
+    /// Binds a record's whole value to the table's root. A value that is no struct goes to the single column
+    /// `VALUE_COLUMN`.
     pub(super) fn bind_root(&mut self, root: &Field, shape: &Shape) -> Binding {
         if shape.kind == Some(Kind::Struct) {
             let renamed = |member: &Arc<Shape>| {
@@ -76,14 +82,18 @@ impl Binder<'_> {
         Binding { wrapper: Some(wrapper), ..binding }
     }
 
+    /// Finds a column for each member of a struct, and collects the schema changes for those without one.
     fn bind_struct(&mut self, parent: &Field, shape: &Shape) -> Binding {
+        // A Protobuf member is identified by its field number, and any other by its name.
         let by_number =
             |member: &Shape| member.number.as_ref().map(|number| sources::numbered(parent, number)).unwrap_or_default();
         let mut members: Vec<(usize, Vec<usize>)> =
             shape.children.iter().map(|member| by_number(member)).enumerate().collect();
+        // A copy repeats another member in the form of an earlier version. It gets no new column, and is bound last.
         members.retain(|(index, _)| !shape.children[*index].is_copy);
         // A renamed field keeps its columns, even if another field has taken its name.
         let has_own_name = |index: usize| !sources::named(parent, &shape.children[index].name).is_empty();
+        // So the members whose numbers have columns choose first, and then those whose present names have columns.
         members.sort_by_cached_key(|(index, numbered)| (numbered.is_empty(), !has_own_name(*index)));
 
         let mut binding = Binding { sources: parent.children.iter().map(|_| None).collect(), ..Binding::default() };
@@ -93,6 +103,7 @@ impl Binder<'_> {
             if columns.is_empty() {
                 columns = sources::columns_of(parent, &member.name);
             }
+            // All columns of a field belong to the first member that claims them.
             columns.retain(|column| !std::mem::replace(&mut is_taken[*column], true));
             self.follow_aliases(parent, member);
 
@@ -110,6 +121,8 @@ impl Binder<'_> {
         binding
     }
 
+    /// Requests a rename from each of a member's Avro aliases to its name. A replayed record is older than the table's
+    /// names, so it renames nothing.
     fn follow_aliases(&mut self, parent: &Field, member: &Shape) {
         for alias in member.aliases.iter().filter(|_| !self.terms.is_replayed) {
             self.changes.push(SchemaChange::Rename { parent: parent.id, from: alias.clone(), to: member.name.clone() });
@@ -117,11 +130,13 @@ impl Binder<'_> {
     }
 
     /// The column for a member among those of its field. If there is none, it asks for one.
+    /// It asks by adding to `changes`, and returns `None`.
     fn choose(&mut self, parent: &Field, member: &Shape, columns: Vec<usize>) -> Option<(usize, Way)> {
         let column = |position: &usize| &parent.children[*position];
         let first = columns.first().copied();
         let columns = self.layout.in_order(parent, columns);
         let is_chosen = |position: &usize| self.layout.is_chosen(column(position).id);
+        // JSON text is converted to a column of the user's type, so its schema must not add another one.
         if self.terms.is_json
             && columns.iter().any(|index| is_chosen(index) && !self.fits(column(index), member, Way::Same))
         {
@@ -129,10 +144,15 @@ impl Binder<'_> {
         }
 
         // No earlier value stays in the field's columns, so none needs to share one with the new values.
+        // That holds in a connector's new read of its source, which writes all rows again, and if the columns are
+        // empty.
         let is_replaced =
             self.terms.is_in_read || columns.iter().all(|index| self.empty_columns.contains(&column(index).id));
+        // The id 0 is the root, so this concerns only top-level fields.
         let is_exact = is_replaced && parent.id == 0 && !self.terms.is_json;
         let converts = self.terms.is_replayed && !self.terms.is_json && !is_exact;
+        // A column that converts values precedes any match of types: the user's choice, or the first column in a
+        // rebuild.
         let is_preferred = |index: &&usize| is_chosen(index) || (converts && first == Some(**index));
         let preferred = columns.iter().filter(is_preferred).map(|column| (*column, Way::Converted));
         let ways = if is_exact {
@@ -159,6 +179,7 @@ impl Binder<'_> {
         if let Some(text) = columns.iter().find(|index| is_beyond && self.fits(column(index), &wanted, Way::Same)) {
             return Some((*text, Way::Converted));
         }
+        // A union in JSON needs a column for each of its types.
         let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|alternative| &**alternative);
         for shape in alternatives.chain([&wanted]) {
             let Some(field) = field_for(shape) else { continue };
@@ -172,10 +193,12 @@ impl Binder<'_> {
         None
     }
 
+    /// Whether a column can take the values of a shape in this way.
     fn fits(&self, column: &Field, shape: &Shape, way: Way) -> bool {
         has_types(column, shape, &|leaf, kind| match way {
             // After a promotion, the leaf can hold the value that did not fit.
             Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
+            // An earlier attempt has found that this leaf cannot hold the record's value.
             _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
             Way::Exact => leaf.kind == kind,
             // The other parts of a map may be wider already.
@@ -188,6 +211,7 @@ impl Binder<'_> {
         })
     }
 
+    /// Binds the parts of a shape to a column that `choose` has found, and requests the promotions that `way` implies.
     fn bind(&mut self, column: &Field, shape: &Shape, way: Way) -> Binding {
         match (column.kind, shape.kind) {
             (Kind::Struct, _) => self.bind_struct(column, shape),
@@ -249,12 +273,14 @@ fn has_types(column: &Field, shape: &Shape, test: &dyn Fn(&Field, Kind) -> bool)
 
 /// Whether each number of one type is also one of the other.
 fn contains(column: Kind, declared: Kind) -> bool {
+    // These are the most digits before and after the point that a value of the declared type can have.
     let (whole_digits, fraction_digits) = match declared {
         Kind::Int => (10, 0),
         Kind::Long => (19, 0),
         Kind::Decimal { precision, scale } => (precision - scale, scale),
         _ => return false,
     };
+    // A long holds every integer of 18 digits, and a double holds every one of 15 digits exactly.
     match column {
         Kind::Decimal { precision, scale } => whole_digits <= precision - scale && fraction_digits <= scale,
         Kind::Long => fraction_digits == 0 && whole_digits <= 18,
@@ -273,6 +299,7 @@ fn as_text(shape: &Shape) -> Shape {
     text
 }
 
+/// A new column for a shape, without ids. `None` if no column can hold it. A struct only leaves out such members.
 fn field_for(shape: &Shape) -> Option<Field> {
     let kind = shape.kind?;
     let children = shape.children.iter().map(|child| field_for(child));
@@ -281,5 +308,6 @@ fn field_for(shape: &Shape) -> Option<Field> {
         Kind::List | Kind::Map => children.collect::<Option<_>>()?,
         _ => Vec::new(),
     };
+    // The description keeps a Protobuf field's number, by which the column is found later.
     Some(Field { doc: shape.number.clone(), ..Field::nested(&shape.name, kind, children) })
 }

@@ -26,6 +26,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// `declared` is `vltava.table.columns`. `last_adopted_id` is 0 unless the table was created in advance.
     pub(super) fn new(root: &Field, declared: &[DeclaredColumn], last_adopted_id: i32) -> Layout {
         let mut layout = Layout { last_adopted_id, ..Layout::default() };
         for declared in declared {
@@ -39,6 +40,7 @@ impl Layout {
                         .waiting
                         .push((parent_id, DeclaredColumn { path: path.to_vec(), kind: declared.kind.clone() }));
                 }
+                // `Rows::declare` creates this column, and then builds the layout again.
                 Location::After(_) => {}
             }
         }
@@ -46,6 +48,8 @@ impl Layout {
         layout
     }
 
+    /// Adds the routes of a struct and of those within it. A struct needs them only if it has a linked column: one
+    /// whose description names its field or that field's former names.
     fn add_routes(&mut self, parent: &Field) {
         if parent.children.iter().any(sources::is_linked) {
             let mut routes = Routes::new();
@@ -108,6 +112,7 @@ impl Rows {
                 self.evolve_within(vec![change], usize::MAX).expect("there are no rows to fill");
             }
         }
+        // The declared columns count as written, so their types change only as Iceberg allows.
         self.last_written_id = self.last_id;
         self.follow_schema();
     }
@@ -137,6 +142,7 @@ enum Location<'a> {
     Within(i32, &'a [String]),
 }
 
+/// Follows a declaration's path through the schema, up to its column or to the first part that is missing.
 fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
     let mut parent = root;
     let mut path = &declared.path[..];
@@ -150,11 +156,15 @@ fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
             None => return Location::After(SchemaChange::Add(parent.id, wanted)),
         };
 
+        // In the middle of the path, it needs a column that is or contains a struct. At the end, it needs one of the
+        // declared type.
         let found = if wanted.kind == Kind::Struct {
             columns.iter().find_map(|column| Some((struct_in(column)?, path_within(column, path))))
         } else {
             columns.iter().find(|column| has_same_type(column, &wanted)).map(|column| (*column, &path[1..]))
         };
+        // If the field has no such column, `Split` adds one. `Widen` promotes the first column if Iceberg allows that,
+        // and adds one otherwise.
         (parent, path) = match found {
             Some(found) => found,
             None if wanted.kind.is_nested() => return Location::After(SchemaChange::Split(first.id, wanted)),
@@ -182,6 +192,7 @@ fn declare_within(field: &mut Field, path: &[String], kind: &ColumnType) {
 
     let rest = path_within(field, path);
     let mut parent = field;
+    // This descends through lists and maps, whose last child is the element or the value.
     while parent.kind != Kind::Struct {
         parent = parent.children.last_mut().expect("it has a struct");
     }
@@ -198,6 +209,8 @@ fn struct_in(column: &Field) -> Option<&Field> {
     if column.kind == Kind::Struct { Some(column) } else { struct_in(column.children.last()?) }
 }
 
+/// A new field with nested structs along the path, and the declared type at its end. An empty path gives the unnamed
+/// part of a list or a map.
 fn field_at(path: &[String], kind: &ColumnType) -> Field {
     match (path, kind) {
         ([name, _, ..], _) => Field::nested(name, Kind::Struct, vec![field_at(&path[1..], kind)]),

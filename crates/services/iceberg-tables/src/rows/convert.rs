@@ -1,4 +1,6 @@
 //! Puts a value into a column of another type, by way of its text, if that keeps the value.
+//!
+//! `kind` is the column's type, and `shape` is the type that the record's schema declares for the value.
 
 use std::borrow::Cow;
 
@@ -30,11 +32,13 @@ pub(super) fn is_numeric(kind: Kind) -> bool {
 pub(super) fn push_typed(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<'_>) -> Option<Fit> {
     match datum {
         Datum::Text(text) if shape.encoding == Encoding::Iso => push_text(column, kind, text),
+        // The column has the declared type, or one of Iceberg's promotions of it.
         _ if kind.includes(shape.kind?) => push_datum(column, kind, shape.encoding, datum).map(|()| Fit::Exact),
         _ => push_converted(column, kind, shape, datum),
     }
 }
 
+/// Appends a value whose declared type is not the column's. `None` if the conversion would change the value.
 fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<'_>) -> Option<Fit> {
     match (datum, shape.kind?, kind) {
         (Datum::Text(text), _, Kind::Binary) => column.push_bytes(text.as_bytes()),
@@ -49,9 +53,11 @@ fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<
     Some(Fit::Exact)
 }
 
+/// The text of a primitive value. `None` for a null, a nested value, or bytes that are not UTF-8.
 pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
     let source = shape.kind?;
     Some(match datum {
+        // Such an encoding is that of a decimal. A temporary string column yields its digits.
         Datum::Bytes(_) | Datum::Items(_) if shape.encoding != Encoding::Plain => {
             let mut decimal = Column::default();
             push_datum(&mut decimal, Kind::String, shape.encoding, datum)?;
@@ -60,6 +66,7 @@ pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a,
         Datum::Bytes(bytes) => std::str::from_utf8(bytes).ok()?.into(),
         Datum::Text(text) => Cow::Borrowed(&**text),
         Datum::Boolean(flag) => flag.to_string().into(),
+        // Printing a widened `f32` as a double would add digits that the value never had.
         Datum::Float(number) if source == Kind::Float => format!("{:?}", *number as f32).into(),
         Datum::Float(number) => format!("{number:?}").into(),
         Datum::Integer(number) => {
@@ -70,11 +77,13 @@ pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a,
     })
 }
 
+/// The ISO 8601 text of a count of time units. `None` unless the shape is a date or a time.
 fn as_time(shape: &Shape, count: Option<i64>) -> Option<String> {
     let unit_nanos = if shape.encoding == Encoding::Millis { 1_000_000 } else { 1000 };
     time_text(shape.kind.filter(|kind| is_temporal(*kind))?, count?, unit_nanos)
 }
 
+/// The `data` crate's type for one of Iceberg's date and time types.
 fn temporal(kind: Kind) -> Temporal {
     match kind {
         Kind::Date => Temporal::Date,
@@ -85,16 +94,19 @@ fn temporal(kind: Kind) -> Temporal {
 }
 
 /// Appends the value that a text stands for.
+/// `None` if the column's type cannot hold it.
 pub(super) fn push_text(column: &mut Column, kind: Kind, text: &str) -> Option<Fit> {
     match kind {
         Kind::String => column.push_bytes(text.as_bytes()),
         Kind::Boolean => column.push_word(text.parse::<bool>().ok()?.into()),
         Kind::Uuid => {
+            // `from_str_radix` would accept a leading plus sign.
             let has_form = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.contains('+');
             let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| has_form)?;
             column.push_bytes(&number.to_be_bytes());
         }
         Kind::Date => {
+            // A timestamp fits a date too, if it is midnight in UTC.
             let instant = temporal(Kind::TimestampTz);
             let midnight_in_utc = || instant.convert(data::time::parse(instant, text)?, Temporal::Date);
             push_time(column, kind, data::time::parse(Temporal::Date, text).or_else(midnight_in_utc)?)?;

@@ -31,6 +31,7 @@ pub(crate) enum Problem {
 
 impl Problem {
     /// `path` leads to a column whose value does not fit. `number` is the type that would hold it, if it is a number.
+    /// The problem is a `Number` if a wider numeric column would hold the value, and otherwise a `Column`.
     pub(super) fn in_column(path: &[&Field], number: Option<Kind>) -> Problem {
         // A declaration names the members of structs. It replaces a list or a map of other values as a whole.
         let is_member = |index: &usize| *index == 0 || path[index - 1].kind == Kind::Struct;
@@ -43,10 +44,13 @@ impl Problem {
         Problem::Number(source_names(&members), wider.name())
     }
 
+    /// The problem of a table that has reached its limit on columns. It finds the field that should be declared as a
+    /// map.
     pub(super) fn full(root: &Field) -> Problem {
         let mut path = Vec::new();
         let mut lists = 0;
         let mut parent = root;
+        // This descends into the child that has more than half of the columns, as long as there is one.
         while let Some(child) = parent.children.iter().find(|child| 2 * child.columns.len() > parent.columns.len()) {
             if parent.kind == Kind::Struct {
                 path.push(child);
@@ -61,6 +65,7 @@ impl Problem {
     }
 }
 
+/// The names that the records use for the fields of a path, which can differ from those of the columns.
 fn source_names(path: &[&Field]) -> Vec<String> {
     path.iter().map(|field| sources::source_name(field).into_owned()).collect()
 }
@@ -118,7 +123,9 @@ impl From<StoredReport> for Report {
 }
 
 impl Report {
+    /// The condition that reports this problem, with the topic setting that would end it.
     pub(crate) fn condition(&self, topic: &Topic) -> Condition {
+        // The suggested setting keeps the existing declarations, except those that contain the path or lie within it.
         let setting = |path: &[String], kind: ColumnType| {
             let is_apart =
                 |declared: &&DeclaredColumn| !declared.path.starts_with(path) && !path.starts_with(&declared.path);
@@ -137,6 +144,7 @@ impl Report {
                 let setting = setting(path, ColumnType::Primitive(kind.clone()));
                 TABLE_COLUMN_ERRORS.because(&self.cause).key(path.join(".")).with("setting", setting)
             }
+            // The top level cannot be declared as a map, so the only remedy is to store the raw values.
             Problem::Full(path, ..) if path.is_empty() => {
                 TABLE_FULL.because(&self.cause).key("the top level").with("setting", "vltava.table.format=bytes")
             }
@@ -150,6 +158,7 @@ impl Report {
     }
 }
 
+/// The errors with one problem that have followed each other within `MAX_GAP_ROWS` rows.
 struct Streak {
     report: Report,
     errors: u32,
@@ -175,6 +184,7 @@ impl Errors {
     pub(crate) fn new(reports: &[Report], root: &Field) -> Errors {
         let streaks = reports.iter().map(|report| Streak { report: report.clone(), errors: MIN_ERRORS, last_row: 0 });
         // Another engine may have dropped columns.
+        // So a report of a full table is kept only if the table is still full.
         let streaks = streaks.filter(|streak| !streak.is_lasting() || root.columns.len() >= MAX_COLUMNS);
         Errors { rows: 0, streaks: streaks.collect() }
     }
@@ -184,6 +194,7 @@ impl Errors {
         self.rows += 1;
     }
 
+    /// Counts an error in the current row. Beyond `MAX_STREAKS`, a new problem is ignored unless the table is full.
     #[cold]
     pub(crate) fn note(&mut self, problem: Problem, cause: &str) {
         self.forget_old();
@@ -200,6 +211,7 @@ impl Errors {
         self.streaks.retain(|streak| streak.is_lasting() || self.rows - streak.last_row < MAX_GAP_ROWS);
     }
 
+    /// The problems to report now: a full table, and those with a streak of at least `MIN_ERRORS` errors.
     pub(crate) fn reports(&mut self) -> Vec<Report> {
         self.forget_old();
         let due = self.streaks.iter().filter(|streak| streak.is_lasting() || streak.errors >= MIN_ERRORS);

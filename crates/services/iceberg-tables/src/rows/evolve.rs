@@ -1,4 +1,7 @@
 //! Changes the schema under the buffered rows.
+//!
+//! A field of the records can have several columns: the first has its name, and a "further" one has a type as its
+//! suffix. Lines in a column's description, which `sources::link` writes, name its field and that field's former names.
 
 use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
@@ -50,6 +53,7 @@ struct Draft<'a> {
     last_id: i32,
     names: Names,
     free_columns: usize,
+    /// The nulls that the new columns add to the buffered rows.
     filled_entries: usize,
     /// The positions in the batch of the long columns that become doubles.
     doubles: Vec<usize>,
@@ -61,11 +65,13 @@ impl Rows {
         self.evolve_within(changes, MAX_COLUMNS)
     }
 
+    /// Like `evolve`, with another limit on the columns. After `Full`, neither the schema nor the rows have changed.
     pub(super) fn evolve_within(&mut self, mut changes: Vec<SchemaChange>, max_columns: usize) -> Result<bool, Full> {
         if changes.is_empty() {
             return Ok(false);
         }
         // A rename frees a name that a new field may have.
+        // So the renames come first. The sort is stable.
         changes.shared_sort_by_key(|change| !matches!(change, SchemaChange::Rename { .. }));
 
         let root = self.schema.root();
@@ -78,10 +84,11 @@ impl Rows {
             filled_entries: 0,
             doubles: Vec::new(),
         };
+        let root_id = 0;
         for change in changes {
             match change {
                 SchemaChange::Rename { parent, from, to } => draft.rename(parent, &from, &to),
-                SchemaChange::RenameAll(renames) => draft.rename_all(0, &renames),
+                SchemaChange::RenameAll(renames) => draft.rename_all(root_id, &renames),
                 SchemaChange::Unlink(names) => draft.unlink(&names),
                 SchemaChange::Link(id, field) => draft.link(id, &field),
                 SchemaChange::Promote(id) => draft.promote(id),
@@ -101,6 +108,7 @@ impl Rows {
             self.batch.columns[column].make_double();
         }
         let schema = Schema::new(root.children);
+        // The buffered rows get nulls in the new columns.
         self.batch = std::mem::take(&mut self.batch).convert(&self.schema, &schema);
         self.bytes = self.bytes.max(self.batch.bytes());
         self.schema = schema;
@@ -111,13 +119,16 @@ impl Rows {
 }
 
 impl Draft<'_> {
+    /// Adds a column for a new field. It does nothing if the struct is gone, or already has the field.
     fn add(&mut self, parent_id: i32, mut field: Field) -> Result<(), Full> {
         let Some((parent, ..)) = find(&mut self.root, parent_id) else { return Ok(()) };
         let is_known = !sources::named(parent, &field.name).is_empty();
         // Several items of a list may ask for the same field. Only Protobuf's numbers tell two of one name apart.
+        // A new field has a description only if it has such a number.
         if is_known && field.doc.is_none() {
             return Ok(());
         }
+        // The user may have declared the types of its members.
         self.rows.layout.declare_members(parent_id, &mut field);
         if is_known {
             field.name += "_2";
@@ -126,10 +137,14 @@ impl Draft<'_> {
         self.insert(parent_id, field, &name)
     }
 
+    /// Makes a leaf hold values of `kind`: in place if Iceberg allows that promotion, and otherwise by a further
+    /// column.
     fn widen(&mut self, id: i32, kind: Kind) -> Result<(), Full> {
         let Some((leaf, ..)) = find(&mut self.root, id).filter(|(leaf, ..)| !leaf.kind.includes(kind)) else {
             return Ok(());
         };
+        // Iceberg cannot promote a long to a double. That is possible only while the column is in no file, if no user
+        // has chosen its type and no buffered value would change.
         let is_new_long = (leaf.kind, kind) == (Kind::Long, Kind::Double) && id > self.rows.last_written_id;
         if is_new_long && !self.rows.layout.is_chosen(id) && self.rows.batch.columns[leaf.columns.start].fits_double() {
             self.doubles.push(leaf.columns.start);
@@ -140,9 +155,12 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Adds a further column in which the part with this id is `new_part`, unless `suffices` accepts an existing column
+    /// of the field.
     fn split(&mut self, id: i32, new_part: Field, suffices: fn(&Field, &Field) -> bool) -> Result<(), Full> {
         // A list has only one type of element, so the whole list gets a further column.
         let path = [vec![&self.root], sources::path_to(&self.root, id)].concat();
+        // `column` is the innermost member of a struct on that path.
         let Some([parent, column]) = path.windows(2).rfind(|pair| pair[0].kind == Kind::Struct) else { return Ok(()) };
         let source = sources::source_name(column).into_owned();
         let mut field = with_part(column, id, &new_part);
@@ -160,6 +178,7 @@ impl Draft<'_> {
     }
 
     /// `field` has the name that the records use, and `wanted` is that for its column.
+    /// It adds nothing if no part of the field can have a column.
     fn insert(&mut self, parent_id: i32, mut field: Field, wanted: &str) -> Result<(), Full> {
         let Some((_, prefix, depth)) = find(&mut self.root, parent_id) else { return Ok(()) };
         if !self.admit(&mut field, Some(wanted), &prefix, depth) {
@@ -168,6 +187,7 @@ impl Draft<'_> {
 
         let (parent, ..) = find(&mut self.root, parent_id).expect("it was found before");
         let batch = &self.rows.batch;
+        // The new column needs a null for each row, or within a list, for each entry that its siblings have.
         let entries = if parent.depth == 0 { batch.rows } else { batch.columns[parent.columns.start].entries() };
         self.filled_entries += entries * field.leaves().len();
         if self.filled_entries > MAX_FILLED_ENTRIES {
@@ -206,6 +226,7 @@ impl Draft<'_> {
         });
         match field.kind {
             Kind::Struct => !field.children.is_empty(),
+            // A list or a map needs all its parts, whereas a struct needs only one member.
             Kind::List | Kind::Map => field.children.len() == count,
             _ => {
                 self.free_columns -= 1;
@@ -214,6 +235,7 @@ impl Draft<'_> {
         }
     }
 
+    /// Renames a field's columns. If they already have the new name, it only notes `from` as a former name.
     fn rename(&mut self, parent_id: i32, from: &str, to: &str) {
         let Some((parent, ..)) = find(&mut self.root, parent_id) else { return };
         let old = sources::named(parent, from);
@@ -238,12 +260,15 @@ impl Draft<'_> {
         }
     }
 
+    /// Makes a further column the first of its top-level field.
     fn promote(&mut self, id: i32) {
         let Some(position) = self.root.children.iter().position(|column| column.id == id) else { return };
         let field = sources::source_name(&self.root.children[position]).into_owned();
         let first = sources::named(&self.root, &field)[0];
         self.root.children.swap(first, position);
-        self.rename_all(0, &[(field.clone(), field)]);
+        // Renaming the field to itself gives the plain name to the first column, and type suffixes to the others.
+        let root_id = 0;
+        self.rename_all(root_id, &[(field.clone(), field)]);
     }
 
     fn link(&mut self, id: i32, field: &str) {
@@ -260,9 +285,12 @@ impl Draft<'_> {
         }
     }
 
+    /// Renames fields of one struct at once, so they may swap names. Each old name becomes a former name of its
+    /// columns.
     fn rename_all(&mut self, parent_id: i32, renames: &[(String, String)]) {
         let Some((parent, prefix, _)) = find(&mut self.root, parent_id) else { return };
         let positions: Vec<Vec<usize>> = renames.iter().map(|(from, _)| sources::named(parent, from)).collect();
+        // All old names are released before any new one is taken.
         for index in positions.iter().flatten() {
             parent.children[*index].name.clear();
         }
@@ -277,6 +305,7 @@ impl Draft<'_> {
 
                 let mut former: Vec<String> = sources::former_names(column).collect();
                 if !former.contains(from) {
+                    // At the limit, the oldest former name is dropped.
                     former.drain(..usize::from(former.len() >= MAX_FORMER_NAMES));
                     former.push(from.clone());
                 }
@@ -313,6 +342,7 @@ fn has_exact_type(column: &Field, other: &Field) -> bool {
 }
 
 /// Any two structs are the same type, because a struct can get further members.
+/// `column` may also have a promotion of the other's type.
 pub(super) fn has_same_type(column: &Field, other: &Field) -> bool {
     let mut parts = column.children.iter().zip(&other.children);
     column.kind.includes(other.kind)

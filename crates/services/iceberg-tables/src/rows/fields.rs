@@ -31,6 +31,7 @@ fn last_written_schema(table: &Table) -> Option<Schema> {
             .filter_map(|ancestor| Some((ancestor.summary.get(progress::KEY)?, ancestor.schema_id)))
     };
     let (last, _) = own().next()?;
+    // So the oldest snapshot with the same progress is the writer's own.
     let (_, schema_id) = own().take_while(|(text, _)| *text == last).last()?;
     let schema_id = schema_id?;
     Schema::from_json(table.metadata.schemas.iter().find(|schema| schema["schema-id"] == schema_id)?).ok()
@@ -39,10 +40,12 @@ fn last_written_schema(table: &Table) -> Option<Schema> {
 impl Rows {
     /// Links the columns whose names an engine has moved to the fields that they had before.
     pub(crate) fn keep_fields(&mut self, table: &Table) {
+        // Only a table of change events has this flag.
         if !self.has_valid_types {
             return;
         }
         let present = fields_of(self.data_fields());
+        // No column has values yet, so the present names are right.
         if self.is_blank {
             self.renames.fields = present;
             return;
@@ -60,6 +63,8 @@ impl Rows {
         let old_names: BTreeSet<&String> = known.values().collect();
         let new_names: BTreeSet<&String> = renamed.iter().map(|(.., now)| *now).collect();
 
+        // A name has passed between columns if the new one was that of a known field, or if another column has taken
+        // the old one. Any other rename is left alone.
         let passed = renamed.iter().filter(|(_, before, now)| old_names.contains(*now) || new_names.contains(*before));
         let changes = Vec::from_iter(passed.map(|(id, before, _)| SchemaChange::Link(*id, (*before).clone())));
         self.evolve(changes).expect("it adds no column");

@@ -1,6 +1,8 @@
 //! Decides whether a JSON value that does not fit its column is a stray value, or gets a further column.
 //!
 //! It gets one if its JSON Schema allows it, or if its field had a column of its type before a rebuild.
+//!
+//! A further column is an additional one for a field, with another type. A stray value becomes a null and an error.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
@@ -34,6 +36,7 @@ impl FormerTypes {
         self
     }
 
+    /// `path` is the hash of the parent's path, which is 0 for the root.
     fn add_within(&mut self, parent: &Field, path: u32) {
         for column in &parent.children {
             let path = step(path, parent, column);
@@ -50,11 +53,13 @@ impl FormerTypes {
             return;
         }
         let present = FormerTypes::default().with(root).0;
+        // The entries of one field differ only in their lowest bits, so they form a range.
         let has_field = |entry: u32| present.range(entry & !TYPE_BITS..=entry | TYPE_BITS).next().is_some();
         self.0.retain(|entry| has_field(*entry) && !present.contains(entry));
     }
 
     /// `path` begins with the root.
+    /// Returns whether that field had a column for values of the type `found`.
     fn had(&self, path: &[&Field], found: JsonType) -> bool {
         let mut hash = 0;
         for pair in path.windows(2) {
@@ -72,6 +77,7 @@ impl FormerTypes {
 fn step(path: u32, parent: &Field, column: &Field) -> u32 {
     let mut hasher = SipHasher13::new();
     hasher.write(&path.to_le_bytes());
+    // This tells a struct's member from the part of a list or a map with the same name.
     hasher.write(&[u8::from(parent.kind == Kind::Struct)]);
     hasher.write(sources::source_name(column).as_bytes());
     hasher.finish() as u32 & !TYPE_BITS
@@ -81,6 +87,7 @@ impl Rows {
     /// Whether a value of the type `new`, which does not fit the column with this id, gets a further one.
     #[cold]
     pub(super) fn deserves_column(&self, id: i32, new: &Field, shape: Option<&Shape>) -> bool {
+        // The rows of a database have no stray values. With a JSON Schema, that schema decides below.
         if self.has_valid_types && shape.is_none() {
             return true;
         }
@@ -89,6 +96,7 @@ impl Rows {
         let found = JsonType::of(new.kind);
 
         // A declaration turns later values into errors, but values of a type that had a column keep it.
+        // A column is chosen if a user has set its type. A record is replayed if a rebuild reads it again.
         if self.layout.is_chosen(id) {
             return self.is_replayed && self.former_types.had(&path, found);
         }
@@ -107,6 +115,7 @@ fn allows(mut shape: &Shape, path: &[&Field], found: JsonType) -> bool {
             (Some(Kind::List), Kind::List) | (Some(Kind::Map), Kind::Map | Kind::Struct) => shape.children.last(),
             _ => None,
         };
+        // The schema does not describe this part, so any type is allowed.
         let Some(inner) = inner else { return true };
         shape = inner;
     }

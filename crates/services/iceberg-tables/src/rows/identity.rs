@@ -5,6 +5,9 @@
 //!
 //! Ids are valid within a lineage. An event without the header has the first names of the lineage that follows it in time.
 //! So the last names of one lineage are the first names of the next, as when a connector has lost its offset.
+//!
+//! An id is a column's first name with a number, which is 0 for the first column that had this name. A lineage is one
+//! series of ids, and its version rises with each rename or drop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +47,7 @@ pub(super) struct Translation {
 }
 
 impl Lineage {
+    /// The present name of an id's column. `None` for an unknown id, unless its number is 0.
     fn name_of<'a>(&'a self, id: &'a ColumnId) -> Option<&'a str> {
         let known = self.names.iter().find(|(known, _)| known == id);
         known.map(|(_, name)| name.as_str()).or((id.1 == 0).then_some(&id.0))
@@ -52,6 +56,7 @@ impl Lineage {
     /// The id whose column has this name.
     fn holder(&self, name: &str) -> Option<ColumnId> {
         let known = self.names.iter().find(|(_, known)| known == name);
+        // Without an entry, the name belongs to the first column that had it, unless that column has been renamed.
         let id = known.map_or_else(|| (name.to_owned(), 0), |(id, _)| id.clone());
         (self.name_of(&id) == Some(name)).then_some(id)
     }
@@ -84,6 +89,7 @@ pub(super) fn earlier_names(table: &Table, schema: &Schema) -> BTreeSet<(i32, St
     changed.map(|(id, name)| (id, name.to_owned())).collect()
 }
 
+/// Whether each field has an id of its own, and the header is within the limits on the ids and the names.
 fn is_valid(header: &ColumnIds) -> bool {
     let distinct: BTreeSet<&ColumnId> = header.ids.values().collect();
     let longest = header.ids.iter().map(|(name, id)| name.len().max(id.0.len())).max();
@@ -94,6 +100,8 @@ impl Rows {
     /// Takes the database's time from the envelope of the next event. Most events need none, which saves parsing it.
     #[inline]
     pub(crate) fn note_envelope(&mut self, record: &ConsumerRecord, envelope: &Value<'_>) {
+        // The time is needed for a new header, which may begin a lineage. Without a header, it shows whether former
+        // names have expired, and which lineage follows the event.
         let is_needed = match debezium::ids_header(record) {
             Some(header) => {
                 self.translation.as_ref().is_none_or(|translation| translation.header.as_ref() != Some(header))
@@ -136,12 +144,14 @@ impl Rows {
         }
     }
 
+    /// Removes the former names of all top-level columns, so that a new field with such a name gets its own column.
     fn unlink_all(&mut self) {
         let former = self.schema.root().children.iter().flat_map(sources::former_names).collect();
         self.evolve(vec![SchemaChange::Unlink(former)]).expect("it adds no column");
         self.is_unlinked = true;
     }
 
+    /// The present names for an event without ids, in a table that knows at least one lineage.
     fn follow_without_ids(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> PresentNames {
         // An event that a restarted task repeats has a new timestamp, but its old time in the database.
         let precedes = |lineage: &Lineage| {
@@ -150,11 +160,14 @@ impl Rows {
         };
         let lineages = &self.renames.lineages;
         let next = lineages.iter().position(precedes).unwrap_or(lineages.len());
+        // `newest_ms` lets a later header find out that the table has already taken newer events by their names.
         if next > 0 {
             self.renames.newest_ms = self.renames.newest_ms.max(Some(record.timestamp_ms));
         }
+        // The header of former names counts only for events from before the first lineage.
         let own = if next == 0 { self.follow_renames(record, value) } else { Vec::new() };
 
+        // The cached translation is reused for events without a header before the same lineage.
         if self.translation.as_ref().is_none_or(|translation| translation.header.is_some() || translation.next != next)
         {
             self.translation = Some(Translation { header: None, next, names: self.through(Vec::new(), next) });
@@ -163,9 +176,12 @@ impl Rows {
         if own.is_empty() { later } else { compose(&own, &later) }
     }
 
+    /// The present names for an event with ids. Consecutive events mostly have the same header, so the result is
+    /// cached.
     fn follow_ids(&mut self, record: &ConsumerRecord, header: &Bytes) -> PresentNames {
         if self.translation.as_ref().is_none_or(|translation| translation.header.as_ref() != Some(header)) {
             let ids = debezium::parse_header(header).filter(is_valid);
+            // An invalid header, or one beyond the limit on ids, translates no name.
             let (names, next) = ids.and_then(|ids| self.translate(record, &ids)).unwrap_or_default();
             self.translation = Some(Translation { header: Some(Bytes::copy_from_slice(header)), next, names });
         }
@@ -192,9 +208,11 @@ impl Rows {
         };
         // A new name can displace another id.
         if remembered + 2 * header.ids.iter().filter(is_new).count() + usize::from(known.is_none()) > MAX_IDS {
+            // A difference is reported as the condition `table-differs`.
             self.difference = Some(TOO_MANY.to_owned());
             return None;
         }
+
         let index = known.unwrap_or_else(|| {
             let time_ms = record.timestamp_ms;
             let index = lineages.partition_point(|lineage| lineage.time_ms <= time_ms);
@@ -203,18 +221,21 @@ impl Rows {
             index
         });
 
+        // Version 0 is older than all others, so it never renames a column.
         let is_current = header.version >= self.renames.lineages[index].version.max(1);
         if is_current {
             self.advance(record, index, header);
         }
 
         let mut names = BTreeMap::new();
+        // An older event may still have the first names of columns that were renamed later, without listing them.
         if !is_current {
             names.extend(self.renames.lineages[index].first_names().map(|(old, new)| (old.clone(), new.clone())));
         }
         for (name, id) in &header.ids {
             // The newest version would have listed it, so it has been dropped since.
             if self.renames.lineages[index].name_of(id).is_none() {
+                // The suffix starts at `_dropped_2`, which leaves the plain `_dropped` for a column that the table has.
                 let dropped = self.name_for_dropped(name, 2);
                 self.renames.lineages[index].set(id, &dropped);
             }
@@ -225,11 +246,14 @@ impl Rows {
     }
 
     /// Gives the ids of a lineage's newest version their names.
+    /// It also renames the table's columns, if this is the last lineage. It reports a difference if the rename comes
+    /// too late for earlier rows.
     fn advance(&mut self, record: &ConsumerRecord, index: usize, header: &ColumnIds) {
         let before = self.renames.lineages[index].clone();
         self.renames.lineages[index].version = header.version;
         let has_columns = |rows: &Rows, name: &str| !sources::named(rows.schema.root(), name).is_empty();
 
+        // `moves` has the pairs of an old and a new name for the table's columns.
         let mut moves = Vec::new();
         for (name, id) in header.ids.iter().filter(|(name, id)| before.name_of(id) != Some(name)) {
             moves.extend(before.name_of(id).map(|old| (old.to_owned(), name.clone())));
@@ -242,6 +266,8 @@ impl Rows {
                 let dropped = self.name_for_dropped(name, if has_columns(self, name) { 1 } else { 2 });
                 self.renames.lineages[index].set(&holder, &dropped);
 
+                // If another engine has already repeated the rename, the column with this name is the renamed one, so
+                // it stays.
                 let is_first_holder = before.names.iter().all(|(known, _)| *known != holder);
                 if !(is_first_holder && before.name_of(id).is_some_and(|old| self.was_renamed(old, name))) {
                     moves.push((name.clone(), dropped));
@@ -259,10 +285,12 @@ impl Rows {
                 record.partition.topic
             ));
         }
+        // The columns have the names of the last lineage, so an earlier one affects only the translation.
         if !is_last {
             return;
         }
 
+        // A rename is clear if no other field has taken the old name, and the new name has no column yet.
         let is_clear = |(old, new): &(String, String)| !header.ids.contains_key(old) && !has_columns(self, new);
         // The header of former names may have applied only some of a column's renames.
         let is_halfway = |(old, new): &(String, String)| {
@@ -277,6 +305,7 @@ impl Rows {
         if self.is_blank || self.has_ignored_ids {
             moves.retain(is_clear);
         }
+        // `has_ignored_ids` means that an earlier release has written events with ids by their fields' names.
         if std::mem::take(&mut self.has_ignored_ids)
             && let Some(name) = unclear
         {
@@ -286,11 +315,13 @@ impl Rows {
                 record.partition.topic
             ));
         }
+
         // A new lineage knows nothing of earlier renames, so it may use their former names without listing them.
         if before.version == 0 {
             self.unlink_all();
         }
         self.is_unlinked = false;
+        // A name that a field has now must no longer lead to a column that once had it.
         let taken = header.ids.keys().cloned().collect();
         let changes = vec![SchemaChange::RenameAll(moves), SchemaChange::Unlink(taken)];
         self.evolve(changes).expect("a rename adds no column");

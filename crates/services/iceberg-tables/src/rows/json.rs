@@ -1,4 +1,11 @@
 //! Scans JSON text straight into the columns, and infers the types of members that have none.
+//!
+//! The columns are Parquet's. Each entry has a definition level, which says how much of its path is not null, and a
+//! repetition level, which says in which enclosing list it begins an item, or is 0 at the start of a row.
+//!
+//! A value that does not fit becomes a null, and the row collects the schema changes that would make it fit. The caller
+//! applies them and scans the text again. A column is "chosen" if a user has set its type. A "stray" value has a wrong
+//! type, such as `"n/a"` among numbers, and gets no further column.
 
 use data::Result;
 use data::json::Scanner;
@@ -18,11 +25,14 @@ pub(super) const NO_COLUMN: &str =
     "it has no column: it is nested too deeply, no type can hold it, or the table is full";
 
 impl Row<'_> {
+    /// Appends a record's JSON text as one row. A value that is no object goes to the single column `VALUE_COLUMN`.
     pub(super) fn json_root(&mut self, root: &Field, text: &str) -> Result<()> {
         let mut scanner = scanner(text);
         if scanner.peek() == Some(b'{') {
             self.object(root, &mut scanner, 0)?;
         } else {
+            // This does what `object` does for one member. The root starts at position 0 of `seen`, and at repetition
+            // level 0.
             self.seen.resize(root.children.len(), false);
             self.member(root, VALUE_COLUMN, &mut scanner, 0, &mut 0, 0)?;
             self.end_object(root, 0, 0);
@@ -30,6 +40,8 @@ impl Row<'_> {
         scanner.finish()
     }
 
+    /// Appends the next value to a column. The common types are handled here, and all others in `other_number` and
+    /// `other_type`.
     #[inline]
     fn json(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
         let column = &mut self.columns[field.columns.start];
@@ -55,6 +67,8 @@ impl Row<'_> {
         Ok(())
     }
 
+    /// Handles a number that its column cannot hold exactly. It becomes a null, and the row requests a type that holds
+    /// it.
     fn other_number(&mut self, field: &Field, text: &str, is_integer: bool, repetition: i16) -> Result<()> {
         if !is_numeric(field.kind) {
             return self.other_type(field, text, repetition);
@@ -76,16 +90,20 @@ impl Row<'_> {
         let column = &mut self.columns[field.columns.start];
         if let Some(fit) = push_json(column, field.kind, text, converts) {
             column.push_levels(field.definition, repetition);
+            // The row keeps the raw record if a time has lost its nanoseconds.
             self.keeps_raw |= fit == Fit::Rounded;
             return Ok(());
         }
         // Some languages write an empty object as `[]`.
+        // An empty value becomes a null without an error. The flag for a list's items is not needed here.
         if is_empty(&mut scanner(text), &mut false)? {
             self.keeps_raw = true;
             self.null(field, repetition);
             return Ok(());
         }
 
+        // Only then can the value deserve a further column: its source vouches for it, or its type had a column before
+        // a rebuild.
         if self.may_be_valid() || self.has_former_types {
             let new = self.infer_field("", text)?;
             self.suggest(field, new);
@@ -94,6 +112,7 @@ impl Row<'_> {
         self.reject_json(field, (found, None), repetition)
     }
 
+    /// Appends a null in place of a value that does not fit. The row's error gets the type of the first such value.
     fn reject_json(&mut self, field: &Field, found: (JsonType, Option<Kind>), repetition: i16) -> Result<()> {
         if self.misfit.is_none() {
             self.found = Some(found);
@@ -106,6 +125,8 @@ impl Row<'_> {
         self.has_valid_types || self.has_schema
     }
 
+    /// Whether a value of another JSON type is converted: for a user's type, for an old record without a schema in a
+    /// rebuild, and for a mixed list in a string column.
     fn converts_to(&self, field: &Field, text: &str) -> bool {
         self.layout.is_chosen(field.id)
             || (self.is_replayed && !self.has_schema)
@@ -132,6 +153,7 @@ impl Row<'_> {
         self.further.extend(new.filter(|_| self.further.len() < MAX_COLUMNS).map(|new| (field.id, new)));
     }
 
+    /// Requests a change of the schema. The number of requests is limited, because a table cannot have more columns.
     fn ask_for(&mut self, change: Option<SchemaChange>) {
         self.changes.extend(change.filter(|_| self.changes.len() < MAX_COLUMNS));
     }
@@ -152,6 +174,7 @@ impl Row<'_> {
             if field.kind == Kind::Map {
                 scanner.name()?;
             }
+            // The last child is a list's element or a map's value.
             if !self.accepts(&field.children[field.children.len() - 1], scanner)? {
                 return Ok(false);
             }
@@ -160,6 +183,8 @@ impl Row<'_> {
         Ok(true)
     }
 
+    /// Appends a list. If its elements need further columns because their types are mixed, it asks for one string
+    /// column instead.
     #[inline]
     fn list(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
         let mut start = scanner.clone();
@@ -176,23 +201,28 @@ impl Row<'_> {
     /// The elements of a list, or the entries of a map.
     fn items(&mut self, field: &Field, scanner: &mut Scanner<'_>, close: u8, mut repetition: i16) -> Result<()> {
         let mut has_more = scanner.open(close)?;
+        // The field's own definition level marks it as empty, but not null.
         if !has_more {
             self.levels(field, field.definition, repetition);
         }
         while has_more {
             self.count_item()?;
+            // Only a map has two children.
             if let [key, _] = &field.children[..] {
                 let column = &mut self.columns[key.columns.start];
                 column.push_bytes(scanner.name()?.as_bytes());
                 column.push_levels(key.definition, repetition);
             }
             self.json(&field.children[field.children.len() - 1], scanner, repetition)?;
+            // Each further item repeats this list or map.
             repetition = field.depth + 1;
             has_more = scanner.more(close)?;
         }
         Ok(())
     }
 
+    /// Appends an object to a struct. `seen` is a stack with a flag for each child of each open struct, and this one's
+    /// flags begin at `first_seen`.
     fn object(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
         let first_seen = self.seen.len();
         self.seen.resize(first_seen + field.children.len(), false);
@@ -208,6 +238,7 @@ impl Row<'_> {
     }
 
     /// Members mostly come in the order of the columns, so the search starts at `next`.
+    /// Appends one member of an object to its column.
     #[inline]
     fn member(
         &mut self,
@@ -218,8 +249,11 @@ impl Row<'_> {
         next: &mut usize,
         repetition: i16,
     ) -> Result<()> {
+        // Only top-level fields, whose parent has the id 0, are translated to the names that they have after later
+        // renames.
         let name = if parent.id == 0 { present_name(self.present_names, name) } else { name };
         let children = &parent.children;
+        // A struct has routes if some field has several columns, or a column with another name.
         let found = match self.layout.routes(parent) {
             None => (*next..children.len()).chain(0..*next).find(|index| children[*index].name == name),
             Some(routes) => {
@@ -227,6 +261,7 @@ impl Row<'_> {
                 chosen.filter(|index| !is_for_later_member(&children[*index], name, scanner))
             }
         };
+        // A member named `_kafka` must not fill the service's own column.
         match found.filter(|index| children[*index].id != self.kafka_id) {
             // A new field has taken the former name of another.
             Some(index) if self.seen[first_seen + index] && source_name(&children[index]) != name => {
@@ -246,11 +281,13 @@ impl Row<'_> {
     }
 
     /// The first of a field's columns that can hold the next value.
+    /// If none can, it is the first column, which then rejects the value.
     fn choose(&self, parent: &Field, columns: &[usize], scanner: &Scanner<'_>) -> usize {
         let accepts = |index: &&usize| self.accepts(&parent.children[**index], &mut scanner.clone()).unwrap_or(false);
         if columns.len() == 1 { columns[0] } else { *columns.iter().find(accepts).unwrap_or(&columns[0]) }
     }
 
+    /// Appends nulls for the children that the object has lacked, and removes its flags from `seen`.
     #[inline]
     fn end_object(&mut self, field: &Field, first_seen: usize, repetition: i16) {
         for (index, child) in field.children.iter().enumerate() {
@@ -274,6 +311,7 @@ impl Row<'_> {
             return Ok(());
         }
 
+        // The note becomes the row's error only if the next attempt has no column for the member either.
         self.note(parent, Some(name), NO_COLUMN);
         if self.changes.len() < MAX_COLUMNS && self.columns.len() < MAX_COLUMNS {
             self.ask_for(self.infer_field(name, text)?.map(|field| SchemaChange::Add(parent.id, field)));
@@ -301,6 +339,8 @@ fn is_for_later_member(column: &Field, name: &str, scanner: &Scanner<'_>) -> boo
 }
 
 /// Appends one JSON value that is no null. Inference gives no column a time or a UUID, so those always take text.
+/// `converts` allows a string to be parsed as the column's type, and any value to become a string. Returns `None` if
+/// the value does not fit.
 fn push_json(column: &mut Column, kind: Kind, text: &str, converts: bool) -> Option<Fit> {
     let is_own_type = match text.as_bytes().first()? {
         b'"' if converts || is_temporal(kind) || matches!(kind, Kind::String | Kind::Uuid) => {
@@ -314,6 +354,7 @@ fn push_json(column: &mut Column, kind: Kind, text: &str, converts: bool) -> Opt
 }
 
 /// Whether a value consists of nulls, objects and lists only. It stops at anything else.
+/// It sets `has_items` if a list has an element.
 fn is_empty(scanner: &mut Scanner<'_>, has_items: &mut bool) -> Result<bool> {
     let close = match scanner.peek() {
         Some(b'n') => return scanner.word("null").map(|()| true),
@@ -369,6 +410,7 @@ pub(super) fn without_nan(text: &str) -> Option<String> {
             finite += "null";
             rest = after;
         } else {
+            // A string is copied as a whole, so that its content is not replaced.
             let length = if rest.starts_with('"') { scanner(rest).skip().ok()?.len() } else { 1 };
             finite += &rest[..length];
             rest = &rest[length..];

@@ -3,6 +3,10 @@
 //! A value that is valid in its source reaches a column. If the source changes a type in a way that Iceberg cannot follow,
 //! the field gets a further column. Any other value is null, `_kafka.error` names it, and `_kafka.value` has the record's
 //! raw value.
+//!
+//! A `Shape` is the type that a record's schema declares, and a `Binding` maps it to columns. As in Parquet, each entry
+//! of a column has a definition level, which counts the parts of its path that are present, and a repetition level,
+//! which is 0 at the start of a row.
 
 mod binding;
 mod chosen;
@@ -118,12 +122,14 @@ pub(crate) fn check_schema(schema: &Schema) -> Result<(), String> {
 /// The same fields, none of which is required. Any record can lack a value, or have one that does not fit.
 pub(crate) fn all_optional(parent: &Field) -> Vec<Field> {
     let optional = |(index, child): (usize, &Field)| {
+        // Iceberg requires the key of a map.
         let is_key = parent.kind == Kind::Map && index == 0;
         Field { is_required: is_key, children: all_optional(child), ..child.clone() }
     };
     parent.children.iter().enumerate().map(optional).collect()
 }
 
+/// The table's schema with all columns optional. Fails if `_kafka` is missing or changed.
 fn writable_schema(table: &Table) -> crate::error::Result<Schema> {
     let schema = table.metadata.schema()?;
     let with_remedy = |cause| format!("{cause}; `vltava tables rebuild {}` restores it", topic_of(table));
@@ -131,6 +137,7 @@ fn writable_schema(table: &Table) -> crate::error::Result<Schema> {
     Ok(Schema::new(all_optional(schema.root())))
 }
 
+/// The highest field id of a table that a user has created in advance, or 0 for any other table.
 fn last_adopted_id(table: &Table) -> i32 {
     table.metadata.properties.get(ADOPTED_PROPERTY).and_then(|id| id.parse().ok()).unwrap_or(0)
 }
@@ -253,6 +260,7 @@ impl Row<'_> {
         self.levels(field, field.definition - 1, repetition);
     }
 
+    /// Records the cause for the row's error, unless it has one. `member` names a member of `field` that has no column.
     #[cold]
     fn note(&mut self, field: &Field, member: Option<&str>, cause: &'static str) {
         self.misfit.get_or_insert_with(|| (field.id, member.map(str::to_owned), cause));
@@ -376,6 +384,7 @@ impl Rows {
         other: Option<&str>,
     ) -> Result<bool, Full> {
         let is_change = self.has_valid_types && matches!(value, Value::Json(..) | Value::Typed(..));
+        // A change event can show that its source has renamed columns. An older event's names are translated.
         let present_names = if is_change { self.follow_columns(record, value) } else { Vec::new() };
 
         let mut keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
@@ -385,6 +394,7 @@ impl Rows {
                 misfit
             }
             Outcome::NoColumns(cause) => {
+                // Each data column gets a null at the top level.
                 self.batch.discard_incomplete_row();
                 let kafka = &self.schema.root().children[self.kafka].columns;
                 let columns = self.batch.columns.iter_mut().enumerate().filter(|(index, _)| !kafka.contains(index));
@@ -406,6 +416,8 @@ impl Rows {
         Ok(is_exact)
     }
 
+    /// Writes a value to the data columns. If it needs changes of the schema, it discards the row, applies them and
+    /// writes it again, for up to `MAX_SCHEMA_ROUNDS` rounds.
     fn append_value(&mut self, value: &Value<'_>, present_names: PresentNames) -> Result<Outcome, Full> {
         self.last_binding = None;
         let shape = match value {
@@ -456,6 +468,7 @@ impl Rows {
             let written = match (value, &binding) {
                 (Value::Typed(datum, shape), Some(binding)) => row.typed_root(root, shape, binding, datum),
                 (Value::Json(text, _), _) => row.json_root(root, text),
+                // The other kinds of value have returned above.
                 _ => Ok(()),
             };
             if let Err(error) = written {
@@ -477,12 +490,15 @@ impl Rows {
             }
 
             self.batch.discard_incomplete_row();
+            // If nothing has changed, the next round is the last: it writes the row with its error.
             rounds_left = if self.evolve(changes)? || !excluded.is_empty() { rounds_left - 1 } else { 0 };
+            // The next binding avoids the leaves that could not hold a value.
             terms.excluded.extend(excluded);
         }
     }
 
     /// Python and others write `NaN` and `Infinity` into JSON. The other values of such a record keep their columns.
+    /// `error` is why the first attempt has failed. It stays the row's error if replacing these words does not help.
     #[cold]
     fn append_without_nan(&mut self, value: &Value<'_>, names: PresentNames, error: String) -> Result<Outcome, Full> {
         let Value::Json(text, shape) = value else { return Ok(Outcome::NoColumns(Some(error))) };
@@ -497,6 +513,8 @@ impl Rows {
         })
     }
 
+    /// The text of a row's error, and the problem under which repeated errors are counted. The problem decides which
+    /// declaration is suggested.
     #[cold]
     fn describe_misfit(
         &self,
@@ -545,12 +563,16 @@ impl Rows {
             }
             rounds_left -= 1;
         };
+        // The cache has the newest binding first, and drops the oldest.
         self.bindings.truncate(MAX_CACHED_SHAPES - 1);
         self.bindings.push_front((shape.clone(), terms.clone(), binding.clone()));
         Ok(binding)
     }
 
+    /// Completes a row with the columns of `_kafka`. Returns false if the row has an error. The raw value is stored
+    /// with an error, or with `keeps_raw`.
     fn append_kafka(&mut self, record: &ConsumerRecord, mut error: Option<String>, keeps_raw: bool) -> bool {
+        // Appends bytes at this definition level, or a null one level below. Returns their length.
         fn bytes(column: &mut Column, bytes: Option<&[u8]>, definition: i16, repetition: i16) -> usize {
             column.push_levels(definition - i16::from(bytes.is_none()), repetition);
             if let Some(bytes) = bytes {
@@ -567,6 +589,8 @@ impl Rows {
             error.get_or_insert_with(|| format!("the record's timestamp {} is out of range", record.timestamp_ms));
         }
 
+        // These are the first three columns. Level 1 means that only `_kafka` is present, and level 2 that its member
+        // is too.
         let numbers = [Some(record.partition.partition.into()), Some(record.offset), timestamp];
         for (column, number) in columns.iter_mut().zip(numbers) {
             column.push_levels(1 + i16::from(number.is_some()), 0);
@@ -584,10 +608,12 @@ impl Rows {
                     format!("the key of header {index} is not UTF-8: {}", header.key.escape_ascii())
                 });
             }
+            // Level 5 counts `_kafka`, the list, its item, the item's struct and the member.
             size += bytes(&mut columns[KafkaColumn::HeaderKey as usize], Some(key.as_bytes()), 5, repetition);
             size += bytes(&mut columns[KafkaColumn::HeaderValue as usize], header.value.as_deref(), 5, repetition);
             size += 2 * ENTRY_BYTES;
         }
+        // Level 2 is an empty list.
         if record.headers.is_empty() {
             columns[KafkaColumn::HeaderKey as usize].push_levels(2, 0);
             columns[KafkaColumn::HeaderValue as usize].push_levels(2, 0);

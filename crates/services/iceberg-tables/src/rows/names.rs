@@ -43,6 +43,7 @@ impl Names {
     }
 
     /// Takes the wanted name, or the first free one with `_2`, `_3` and so on.
+    /// `prefix` is the lowercase path of the parent with its dot, and is empty at the top level.
     pub(super) fn take(&mut self, prefix: &str, wanted: &str) -> String {
         let mut stem = wanted.replace(char::is_control, "_");
         if stem.is_empty() {

@@ -17,6 +17,7 @@ impl Rows {
             kafka.contains(&leaf.columns.start) || leaf.id <= last_adopted_id(table) || source_ids.contains(&leaf.id)
         };
         let mut rows = Rows::with_schema(table, schema.project(is_kept))?;
+        // A restored `_kafka` may have new ids.
         rows.last_id = rows.last_id.max(schema.root().last_id());
         Ok(rows)
     }
@@ -27,6 +28,7 @@ impl Rows {
         let mut changes = Vec::new();
         compare(old.root(), self.schema.root(), &mut changes);
         changes.retain(|change| match change {
+            // A long can become a double only if its column is in no file yet, and no user has chosen its type.
             SchemaChange::Widen(id, _) => is_json && *id > self.last_written_id && !self.layout.is_chosen(*id),
             _ => true,
         });
@@ -49,13 +51,17 @@ fn with_kafka(table: &Table) -> Result<Schema> {
         earlier.filter(|schema| check_schema(schema).is_ok()).find_map(|schema| schema.root().child(KAFKA).cloned());
     let mut kafka = intact.unwrap_or_else(kafka_struct);
     let mut last_id = table.metadata.last_column_id;
+    // Only a new `_kafka` lacks ids.
     kafka.assign_ids(&mut last_id);
 
     columns.retain(|column| !column.name.eq_ignore_ascii_case(KAFKA) && column.id != kafka.id);
     columns.push(kafka);
+    // The restored column must be optional too.
     Ok(Schema::new(all_optional(Schema::new(columns).root())))
 }
 
+/// Collects the changes that give the new schema what the old one knew: doubles in place of longs, and the fields'
+/// present and former names.
 fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
     match (old.kind, new.kind) {
         (Kind::Double, Kind::Long) => changes.push(SchemaChange::Widen(new.id, Kind::Double)),
@@ -71,6 +77,7 @@ fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
                     continue;
                 };
 
+                // A rename whose new name already has the column only records the former name.
                 let rename = |from| SchemaChange::Rename { parent: new.id, from, to: name.to_string() };
                 changes.extend([found].into_iter().chain(sources::former_names(column)).map(rename));
                 compare(column, &new.children[position], changes);

@@ -68,17 +68,21 @@ impl Rename {
     /// The field's name in a record with this header.
     fn name_in(&self, header: &FormerNames) -> &str {
         let is_shown = |pair: &&[String]| header.get(&pair[1]).is_some_and(|former| former.last() == Some(&pair[0]));
+        // It is the name after the last rename that the header shows, or else the old name.
         self.names[self.start..].windows(2).rfind(is_shown).map_or(self.old_name(), |pair| &pair[1])
     }
 }
 
 impl Migration {
+    /// Whether the record is from after this migration.
     fn precedes(&self, record: &ConsumerRecord) -> bool {
         let is_later_in_partition = record.partition.partition == self.partition && record.offset >= self.offset;
         is_later_in_partition || record.timestamp_ms > self.time_ms
     }
 
     /// What it changes in a record with this header. The renames come before the dropped fields.
+    /// Each pair has a name in the record and the name after the migration. The result is empty if the header shows all
+    /// renames.
     fn changes(&self, header: &FormerNames) -> Vec<(&str, &str)> {
         let due = || self.renames.iter().filter(|rename| rename.name_in(header) != rename.new_name());
         let renamed = due().map(|rename| (rename.name_in(header), rename.new_name()));
@@ -124,6 +128,7 @@ impl Renames {
     fn current(&self) -> Vec<&Rename> {
         let mut current: Vec<&Rename> = Vec::new();
         for Migration { renames, .. } in &self.migrations {
+            // A later rename ends an earlier one if it renames that field again, or gives its name to another field.
             current.retain(|old| {
                 renames.iter().all(|rename| ![rename.old_name(), rename.new_name()].contains(&old.new_name()))
             });
@@ -135,6 +140,7 @@ impl Renames {
     /// The renames in a record's header that the table has not seen. Their `dropped` is not set.
     fn unseen(&self, record: &ConsumerRecord, header: FormerNames) -> Vec<Rename> {
         let current = self.current();
+        // A record from before the last migration can repeat renames that later ones have superseded.
         let is_old = self.migrations.last().is_some_and(|last| !last.precedes(record));
 
         let mut unseen = Vec::new();
@@ -145,6 +151,8 @@ impl Renames {
             if !is_valid || is_past || current.iter().any(|rename| rename.names == names) {
                 continue;
             }
+            // The header has the field's whole history. The new part starts at the last name that the table already
+            // knows.
             let is_known = |position: &usize| {
                 current
                     .iter()
@@ -163,10 +171,12 @@ impl Renames {
         }
         let header =
             debezium::renames_header(record).and_then(|header| debezium::parse_header(header)).unwrap_or_default();
+        // These are the migrations after the record, the newest first, up to one that its header already shows.
         let later = self.migrations.iter().rev().take_while(|migration| !migration.precedes(record));
         let later: Vec<_> =
             later.map(|migration| migration.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
 
+        // Each affected name passes through those migrations from the oldest to the newest.
         let mut names = PresentNames::new();
         for (name, _) in later.iter().flatten() {
             let mut present = *name;
@@ -194,6 +204,7 @@ impl Rows {
         {
             self.applied_header = Some(Bytes::copy_from_slice(header));
         }
+        // A lineage is a series of column ids. Once the table has one, `identity.rs` maintains this time.
         if self.renames.lineages.is_empty() {
             self.renames.newest_ms = self.renames.newest_ms.max(Some(record.timestamp_ms));
         }
@@ -201,6 +212,7 @@ impl Rows {
     }
 
     /// Returns false if a later record with the same header must decide.
+    /// Otherwise it has applied the header's new renames, if there are any, and remembers them as one migration.
     #[cold]
     fn migrate(&mut self, record: &ConsumerRecord, value: &Value<'_>, header: &[u8]) -> bool {
         let mut renames = self.renames.unseen(record, debezium::parse_header(header).unwrap_or_default());
@@ -208,6 +220,7 @@ impl Rows {
             return true;
         }
         if self.renames.all().count() + renames.len() > MAX_RENAMES {
+            // A difference is reported as the condition `table-differs`.
             self.difference = Some(TOO_MANY.to_owned());
             return true;
         }
@@ -216,6 +229,7 @@ impl Rows {
         }
 
         let has_columns = |name: &str| !sources::named(self.schema.root(), name).is_empty();
+        // A rename displaces a dropped field if the new name has columns that no other rename moves away.
         let displaces = |rename: &Rename| {
             has_columns(rename.new_name()) && renames.iter().all(|other| other.old_name() != rename.new_name())
         };
@@ -223,6 +237,8 @@ impl Rows {
         // The columns may have values from after the rename, of events that a restarted task has written.
         let has_ids = !self.renames.lineages.is_empty();
         let is_late = has_ids || self.renames.newest_ms > Some(record.timestamp_ms);
+        // An unclear rename is reported instead of applied. With column ids, any rename is unclear unless the table has
+        // no values yet.
         let unclear = if has_ids {
             renames.first().filter(|_| !self.is_blank)
         } else if is_late {
@@ -256,6 +272,7 @@ impl Rows {
 
         let time_ms = record.timestamp_ms;
         let migration = Migration { time_ms, partition: record.partition.partition, offset: record.offset, renames };
+        // The migrations stay in the order of their events, although partitions are read in any order.
         let position = self
             .renames
             .migrations
@@ -273,6 +290,7 @@ impl Rows {
                 && !self.has_id_named(name)
         };
         // The result is the name of a field too.
+        // The 32 bytes leave room for the suffix.
         let stem = &name[..name.floor_char_boundary(MAX_FIELD_NAME_BYTES - 32)];
         let with_number =
             |number| if number == 1 { format!("{stem}_dropped") } else { format!("{stem}_dropped_{number}") };

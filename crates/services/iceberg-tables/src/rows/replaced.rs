@@ -1,5 +1,8 @@
 //! After a change of a field's type, a new read of the source writes all its values to a further column. That column
 //! then takes the field's name, and the earlier columns are removed.
+//!
+//! In a new read, a connector sends every row of the source table again. A further column is one that a field has got
+//! in addition to its first, for values of another type.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +37,7 @@ impl Rows {
         for columns in self.split_fields() {
             // Text can be the column of the values that are beyond their type.
             let used = columns.iter().filter(|column| !unused.contains(&column.id));
+            // So a string column takes the name only if no other is used.
             let new = used.min_by_key(|column| (column.kind == Kind::String, column.id));
             let may_replace = unused.contains(&columns[0].id) && !self.layout.is_chosen(columns[0].id);
             changes.extend(new.filter(|_| may_replace).map(|column| SchemaChange::Promote(column.id)));
@@ -46,6 +50,8 @@ impl Rows {
         assert_eq!(self.batch.rows, 0);
         self.promote(&self.empty_columns.clone());
 
+        // A column stays if the table is partitioned or sorted by it, if a user has chosen its type, or if it has
+        // values.
         let is_needed = |column: &Field| {
             let is_source = column.leaves().iter().any(|leaf| self.source_ids.contains(&leaf.id));
             is_source || self.layout.is_chosen(column.id) || !self.empty_columns.contains(&column.id)
@@ -56,6 +62,7 @@ impl Rows {
         self.has_removed_columns |= self.evolve(changes).expect("it adds no column");
     }
 
+    /// Sets the columns in which no live row has a value. The cached bindings depend on them.
     pub(crate) fn set_empty_columns(&mut self, ids: BTreeSet<i32>) {
         if ids != self.empty_columns {
             self.empty_columns = ids;
@@ -64,6 +71,7 @@ impl Rows {
     }
 
     /// Call this before the buffered rows are taken.
+    /// It removes the columns that have got a value from `empty_columns`.
     pub(super) fn note_filled_columns(&mut self) {
         let root = self.schema.root();
         let columns = &self.batch.columns;
@@ -75,6 +83,7 @@ impl Rows {
     fn split_fields(&self) -> Vec<Vec<&Field>> {
         let root = self.schema.root();
         let names = BTreeSet::from_iter(
+            // A further column is always linked: its description names its field.
             self.data_fields().filter(|column| sources::is_linked(column)).map(sources::source_name),
         );
         let columns =

@@ -12,9 +12,11 @@ const DAY_MICROS: i64 = 86_400_000_000;
 const MAX_TEXT_DECIMAL: usize = 16_384;
 
 /// Each function appends the value without its levels. It returns `None`, and appends nothing, if the value does not fit.
+/// `kind` is the column's type, and `encoding` says how the record's format has written the value.
 pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, datum: &Datum<'_>) -> Option<()> {
     match (datum, encoding, kind) {
         (Datum::Bytes(unscaled), Encoding::Unscaled(scale), _) => push_unscaled(column, kind, unscaled, scale)?,
+        // Debezium writes a decimal without a fixed scale as a struct of the scale and the unscaled value.
         (Datum::Items(parts), Encoding::VariableScale, _) => {
             let (scale, unscaled) = match &parts[..] {
                 [Datum::Integer(scale), Datum::Bytes(unscaled)] => ((*scale).try_into().ok()?, unscaled),
@@ -30,6 +32,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
                 Datum::Number(text) => text.parse().ok()?,
                 _ => return None,
             };
+            // A column stores times in microseconds.
             let factor = match encoding {
                 Encoding::Plain => 1,
                 Encoding::Millis => 1000,
@@ -37,6 +40,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
             };
             push_time(column, kind, count.checked_mul(factor)?)?;
         }
+        // An integer is a decimal with the scale 0.
         (Datum::Integer(number), ..) => push_scaled(column, kind, *number, 0)?,
         (Datum::Number(text), ..) => push_number(column, kind, text)?,
         (Datum::Boolean(flag), _, Kind::Boolean) => column.push_word((*flag).into()),
@@ -52,6 +56,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
 #[inline]
 pub(super) fn push_number(column: &mut Column, kind: Kind, text: &str) -> Option<()> {
     match kind {
+        // `keeps_digits` rejects a number that the float would change.
         Kind::Double => column.push_float(text.parse().ok().filter(|number: &f64| keeps_digits(text, *number))?),
         Kind::Float => {
             column.push_float(data::json::float::<f32>(text).filter(|number| keeps_digits(text, *number))?.into())
@@ -77,6 +82,7 @@ pub(super) fn kind_of_number(text: &str, is_integer: bool) -> Option<Kind> {
         push_number(&mut Column::default(), kind, text).map(|()| kind)
     };
     let double = is_double.then_some(Kind::Double);
+    // An integer beyond a long prefers a decimal, and a fraction prefers a double.
     if is_integer { decimal().or(double) } else { double.or_else(decimal) }
 }
 
@@ -90,6 +96,7 @@ fn decimal_of(text: &str) -> Option<(i128, i64)> {
     Some((format!("{sign}{significant}").parse().ok()?, -exponent - (digits.len() - significant.len()) as i64))
 }
 
+/// Appends a decimal whose unscaled value is big-endian bytes. A string column gets its plain text.
 fn push_unscaled(column: &mut Column, kind: Kind, unscaled: &[u8], scale: i32) -> Option<()> {
     if kind != Kind::String {
         return push_scaled(column, kind, i128::from_be_bytes(widen_decimal(unscaled)?), scale.into());
@@ -103,7 +110,9 @@ fn push_unscaled(column: &mut Column, kind: Kind, unscaled: &[u8], scale: i32) -
     Some(())
 }
 
+/// Appends the number `unscaled / 10^scale`.
 fn push_scaled(column: &mut Column, kind: Kind, unscaled: i128, scale: i64) -> Option<()> {
+    // This yields the unscaled value at the target scale, or `None` if that would overflow or lose digits.
     let rescaled = |target: u8| {
         let shift = i64::from(target) - scale;
         let factor = 10_i128.checked_pow(shift.unsigned_abs().try_into().ok()?)?;
@@ -112,6 +121,7 @@ fn push_scaled(column: &mut Column, kind: Kind, unscaled: i128, scale: i64) -> O
     match kind {
         Kind::Int => column.push_word(i32::try_from(rescaled(0)?).ok()?.into()),
         Kind::Long => column.push_word(rescaled(0)?.try_into().ok()?),
+        // A double holds every integer up to 2^53 exactly.
         Kind::Double => {
             column.push_float(rescaled(0).filter(|number| number.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)? as f64)
         }
@@ -124,6 +134,8 @@ fn push_scaled(column: &mut Column, kind: Kind, unscaled: i128, scale: i64) -> O
     Some(())
 }
 
+/// `count` is in days for a date, and otherwise in microseconds. `TIMESTAMPS` spans the years 1 to 9999, which all
+/// readers support.
 pub(super) fn push_time(column: &mut Column, kind: Kind, count: i64) -> Option<()> {
     let is_valid = match kind {
         Kind::Date => TIMESTAMPS.contains(&count.checked_mul(DAY_MICROS)?),

@@ -16,6 +16,7 @@ fn lines(column: &Field) -> impl Iterator<Item = &str> {
     column.doc.iter().flat_map(|doc| doc.lines())
 }
 
+/// The names in the description's lines with this prefix. Each is written as a JSON string.
 fn names_after<'a>(column: &'a Field, prefix: &'a str) -> impl Iterator<Item = String> {
     lines(column).filter_map(move |line| serde_json::from_str(line.strip_prefix(prefix)?).ok())
 }
@@ -47,6 +48,7 @@ pub(super) fn link(column: &mut Field, source: &str, former: &[String]) {
     column.doc = (!doc.is_empty()).then(|| doc.join("\n"));
 }
 
+/// The positions of the wanted children. It leaves out `_kafka` in the root, which has the id 0.
 fn positions(parent: &Field, is_wanted: impl Fn(&Field) -> bool) -> Vec<usize> {
     let is_data = |column: &Field| parent.id != 0 || column.name != KAFKA;
     (0..parent.children.len())

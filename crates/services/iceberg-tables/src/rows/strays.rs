@@ -75,6 +75,7 @@ impl Strays {
                     types.push(found);
                 }
             }
+            // Accepting every value makes the walk visit all of them.
             true
         };
         // Invalid JSON gets its error when it becomes a row.
@@ -85,6 +86,7 @@ impl Strays {
     pub(crate) fn remove_from(&self, text: &str) -> String {
         let mut is_usual = |path, found| self.usual_type(path).is_none_or(|usual| usual == found);
         let mut strays = Vec::new();
+        // Invalid JSON stays invalid, and gets its error when it becomes a row.
         let _ = walk(&mut scanner(text), 0, &mut is_usual, &mut strays);
 
         let mut rest = String::new();
@@ -100,11 +102,13 @@ impl Strays {
     /// In a tie, the oldest value decides, as it does in a new table.
     fn usual_type(&self, path: u64) -> Option<JsonType> {
         let types = self.0.get(&path)?;
+        // `max_by_key` returns the last of equal candidates, and the oldest value is last.
         types.iter().copied().max_by_key(|candidate| types.iter().filter(|other| *other == candidate).count())
     }
 }
 
 /// Passes each value that shows a type to `accept`, and collects the positions of those that it rejects.
+/// `path` is the hash of the value's path, which is 0 for the whole record. It does not descend into a rejected value.
 fn walk(
     scanner: &mut Scanner<'_>,
     path: u64,
@@ -130,6 +134,7 @@ fn walk(
     let mut has_more = scanner.open(close)?;
     while has_more {
         let name = if found == JsonType::Object { Some(scanner.name()?) } else { None };
+        // All elements of a list share one path.
         let inner = BuildHasherDefault::<DefaultHasher>::default().hash_one((path, name.as_deref()));
         walk(scanner, inner, accept, rejected)?;
         has_more = scanner.more(close)?;

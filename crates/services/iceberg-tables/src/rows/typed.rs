@@ -1,4 +1,7 @@
 //! Puts the data of a declared type into the columns that are bound to it.
+//!
+//! A `Shape` is the declared type, a `Datum` is a decoded value, and a `Binding` maps the shape's members to columns.
+//! `repetition` is Parquet's repetition level of the next entry, which is 0 at the start of a row.
 
 use data::Result;
 use iceberg::{Field, Kind};
@@ -10,6 +13,7 @@ use super::json::{NO_COLUMN, OTHER_TYPE};
 use crate::values::{Datum, Shape};
 
 impl Row<'_> {
+    /// Appends a record's whole value as one row.
     pub(super) fn typed_root(
         &mut self,
         root: &Field,
@@ -18,9 +22,11 @@ impl Row<'_> {
         datum: &Datum<'_>,
     ) -> Result<()> {
         match (&binding.wrapper, datum) {
+            // A value that is no struct is the only member of the wrapper.
             (Some(wrapper), _) => self.fields(root, wrapper, binding, std::slice::from_ref(datum), 0),
             (None, Datum::Items(items)) => self.fields(root, shape, binding, items, 0),
             (None, Datum::Null) => self.fields(root, shape, binding, &[], 0),
+            // The row gets the part that could be decoded, and an error that says what is missing.
             (None, Datum::Incomplete(known, cause)) => {
                 self.note(root, None, cause);
                 self.typed_root(root, shape, binding, known)
@@ -29,6 +35,7 @@ impl Row<'_> {
         }
     }
 
+    /// Appends one value to its column. A value that does not fit becomes a null, and gives the row an error.
     fn typed(
         &mut self,
         field: &Field,
@@ -43,15 +50,18 @@ impl Row<'_> {
                 self.note(field, None, cause);
                 self.typed(field, shape, binding, known, repetition)?;
             }
+            // The time has lost its nanoseconds, so the row keeps the raw record.
             (Datum::Rounded(micros), _) => {
                 self.keeps_raw = true;
                 self.typed(field, shape, binding, &Datum::Integer(*micros), repetition)?;
             }
             (Datum::Items(items), Kind::Struct) => self.fields(field, shape, binding, items, repetition)?,
+            // The field's own definition level marks it as empty, but not null.
             (Datum::Items(items), Kind::List | Kind::Map) if items.is_empty() => {
                 self.levels(field, field.definition, repetition);
             }
             (Datum::Items(items), Kind::List | Kind::Map) => {
+                // A map's items are its keys and values in turn. Each entry after the first repeats this list or map.
                 let width = field.children.len();
                 for (index, item) in items.iter().enumerate() {
                     self.count_item()?;
@@ -78,6 +88,8 @@ impl Row<'_> {
     /// The next attempt looks for another column, unless the value does not have its own schema's type.
     #[cold]
     fn exclude(&mut self, field: &Field, shape: &Shape, repetition: i16) -> Result<()> {
+        // A column of the declared type rejects a valid value only if that is a time or a decimal beyond the column's
+        // range.
         let may_be_valid =
             |kind: Kind| !field.kind.includes(kind) || is_temporal(kind) || matches!(kind, Kind::Decimal { .. });
         let leaf = (field.id, field.kind);
@@ -99,10 +111,12 @@ impl Row<'_> {
         for (child, source) in field.children.iter().zip(&binding.sources) {
             match source.as_ref().and_then(|(index, inner)| Some((*index, inner, items.get(*index)?))) {
                 Some((index, inner, item)) => self.typed(child, &shape.children[index], inner, item, repetition)?,
+                // The caller fills `_kafka`.
                 None if child.id == self.kafka_id => {}
                 None => self.null(child, repetition),
             }
         }
+        // A member without a column is an error only if it has a value.
         for index in &binding.unbound {
             if !items.get(*index).is_none_or(Datum::is_empty) {
                 self.note(field, Some(&shape.children[*index].name), NO_COLUMN);

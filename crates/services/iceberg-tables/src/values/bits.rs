@@ -7,10 +7,12 @@ use super::debezium::Placeholder;
 use super::{Datum, Shape};
 
 /// Puts the highest byte of each bit string first.
+/// It leaves Debezium's placeholder for an unchanged value as it is, so that the writer still recognizes it.
 pub(crate) fn reorder(shape: &Shape, datum: &mut Datum<'_>, placeholder: &Placeholder) {
     match (datum, shape.bits_width) {
         _ if !shape.has_bits => {}
         (Datum::Bytes(bytes), Some(width)) if !placeholder.is_bytes(bytes) => {
+            // The width is 0 if the values' length varies, which adds no zeros.
             let zeros = repeat_n(0, width.saturating_sub(bytes.len()));
             *bytes = zeros.chain(bytes.iter().rev().copied()).collect::<Vec<u8>>().into();
         }
@@ -20,6 +22,7 @@ pub(crate) fn reorder(shape: &Shape, datum: &mut Datum<'_>, placeholder: &Placeh
                 reorder(shape, item, placeholder);
             }
         }
+        // This is the part of a value that could be decoded.
         (Datum::Incomplete(known, _), _) => reorder(shape, known, placeholder),
         _ => {}
     }

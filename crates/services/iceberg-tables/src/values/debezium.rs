@@ -33,8 +33,10 @@ pub(crate) enum Event<'a> {
 /// Takes the change out of an envelope.
 pub(crate) fn unwrap(value: Value<'_>) -> Event<'_> {
     match value {
+        // `members` returns the JSON text of `op` and `after`, if the value is a change event.
         Value::Json(text, shape) => match members(text) {
             Some((operation, after)) => {
+                // The row's schema is that of the envelope's field `after`.
                 let shape = shape.and_then(|shape| Some(shape.children[shape.position("after")?].clone()));
                 event(operation.trim_matches('"'), (after != "null").then_some(Value::Json(after, shape)))
             }
@@ -69,6 +71,7 @@ pub(crate) fn is_envelope(value: Value<'_>) -> bool {
     !matches!(unwrap(value), Event::Plain(_) | Event::Row(Value::Invalid(_)))
 }
 
+/// The event for Debezium's `op`: create, a snapshot's read, update, delete or truncate.
 fn event<'a>(operation: &str, after: Option<Value<'a>>) -> Event<'a> {
     match (operation, after) {
         ("c" | "r", Some(row)) => Event::Insert(row),
@@ -164,6 +167,7 @@ pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
     }
     let Ok(number) = key.try_into().map(i64::from_be_bytes) else { return false };
     match event {
+        // A number below 2^24 starts with five zero bytes. That would be the schema id 0, which does not exist.
         _ if number < 1 << 24 => true,
         Value::Json(text, _) => text.contains(&number.to_string()),
         Value::Typed(datum, _) => contains(datum, number),
@@ -173,6 +177,7 @@ pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
 
 /// Recognizes the value that stands for a TOAST column which an update has not changed.
 pub(crate) struct Placeholder {
+    /// The plain text first, and then its forms in other types: base64, hex, an hstore's JSON and a UUID.
     variants: [String; 5],
 }
 
@@ -187,6 +192,7 @@ impl Placeholder {
 
     /// Whether a field of the last row is the placeholder.
     pub(crate) fn is_last_of(&self, field: &Field, columns: &[Column]) -> bool {
+        // A list or a map stands for the placeholder if that is its only element or key.
         let leaf = if matches!(field.kind, Kind::List | Kind::Map) { &field.children[0] } else { field };
         let column = &columns[leaf.columns.start];
         match leaf.kind {
@@ -195,6 +201,7 @@ impl Placeholder {
                 values.len() == 1
                     && self.variants.iter().any(|variant| variant.as_bytes() == column.bytes_at(values.start))
             }
+            // A list of integers has one element for each byte of the text.
             Kind::Int | Kind::Long if field.kind == Kind::List => {
                 column.words()[column.last_span().values].iter().copied().eq(self.variants[0].bytes().map(i64::from))
             }

@@ -60,6 +60,7 @@ impl Decoder {
         let Some(bytes) = record.value.as_deref() else { return Ok(Value::Tombstone) };
         let header = record.headers.iter().rfind(|header| header.key == VALUE_HEADER);
         let header = header.and_then(|header| header.value.as_deref());
+        // A framed value names its schema in the registry, by an id in its first bytes or in a header.
         let is_framed = format == Format::Registry || (format == Format::Auto && seems_framed(bytes, header));
         Ok(match (format, &self.registry) {
             (Format::Bytes, _) => Value::Bytes,
@@ -70,6 +71,7 @@ impl Decoder {
                 Err(error) => Value::Invalid(error.to_string()),
             },
             (Format::Auto, _) if !bytes.trim_ascii_start().starts_with(b"{") => Value::Unrecognized,
+            // Any other value is JSON, which may be in Connect's envelope with a schema.
             _ => utf8(bytes).map_or_else(Value::Invalid, |text| self.envelope(text).unwrap_or(Value::Json(text, None))),
         })
     }
@@ -83,6 +85,7 @@ impl Decoder {
         }
     }
 
+    /// Caches a shape, in place of the oldest one if the cache is full. Returns it with its flag `is_connect`.
     fn remember(&mut self, key: ShapeKey, shape: Shape, is_connect: bool) -> (Arc<Shape>, bool) {
         let shape = Arc::new(shape);
         self.shapes.truncate(MAX_CACHED_SHAPES - 1);
@@ -90,6 +93,7 @@ impl Decoder {
         (shape, is_connect)
     }
 
+    /// Decodes a payload with a schema from the registry. The error says why the payload is invalid.
     fn registered<'a>(&mut self, payload: &Payload<'a>) -> Result<Value<'a>, String> {
         let schema = payload.codec.schema();
         let message = payload.codec.message();
@@ -108,6 +112,7 @@ impl Decoder {
                 avro::decode(avro, payload.bytes).map_err(|error| format!("invalid Avro: {error}"))?
             }
             (_, Some(message)) => protobuf::decode(message, payload.bytes)?,
+            // Both remaining cases have a JSON Schema. Only Connect's JSON is decoded here, and any other stays text.
             _ if is_connect => connect::decode(&shape, utf8(payload.bytes)?).map_err(|error| error.to_string())?,
             _ => return Ok(Value::Json(utf8(payload.bytes)?, Some(shape))),
         };
@@ -128,13 +133,16 @@ impl Decoder {
             Some(known) => known,
             None => {
                 let (schema, rest) = split_envelope(text)?;
+                // The envelope's schema is null, so its payload is plain JSON.
                 let Some(schema) = data::json::parse_schema(&schema.to_owned().into()).ok()? else {
                     return Some(Value::Json(payload_of(rest)?, None));
                 };
                 let start = text[..text.len() - rest.len()].to_owned();
+                // An envelope always has Connect's JSON, which the flag says.
                 (rest, self.remember(ShapeKey::Envelope(start), connect::shape(&schema), true).0)
             }
         };
+        // The last brace closes the envelope.
         Some(match connect::decode(&shape, rest.trim_ascii_end().strip_suffix('}')?).ok()? {
             Datum::Null => Value::Tombstone,
             datum => Value::Typed(datum, shape),

@@ -3,6 +3,10 @@
 //! Each attempt loads the table first. If it has this commit's id, an earlier attempt has succeeded. If it has the
 //! progress that this writer started from, at most maintenance has changed it, and the commit is built on that version.
 //! Otherwise another writer has moved the offsets, and the pending files are abandoned.
+//!
+//! The progress has the table's offsets. Its `difference` says why the table may no longer match its topic, which
+//! raises `table-differs`. A "read" is a connector's new read of its whole source table, which replaces the table's
+//! rows. `Error::Superseded` means that the table was changed elsewhere, so a new writer must start from it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,15 +32,19 @@ const FOREIGN_ROWS: &str = "another engine has written rows without `_kafka`, so
 
 impl Writer {
     /// Without changes, it only checks that the table is as this writer knows it.
+    /// Otherwise it flushes the buffer, commits, and continues from the committed state. After an error, the writer
+    /// must be dropped.
     pub(crate) async fn commit(&mut self) -> Result<()> {
         if !self.has_changes() {
             return self.check(self.lake.catalog.load(&self.table_name).await?.as_ref());
         }
+        // The topic has had only tombstones or undecodable records, which do not show whether it has change events.
         if self.target.is_none() {
             self.create(self.plain_mode()).await?;
         }
 
         self.flush().await?;
+        // A column that has replaced its field's earlier ones takes the field's name.
         self.promote_columns();
         self.progress.commit = self.lake.new_commit_id();
 
@@ -44,11 +52,14 @@ impl Writer {
             self.progress.errors = target.rows.errors.reports();
             self.progress.renames = target.rows.renames.clone();
             self.progress.empty_columns = target.rows.empty_columns.clone();
+            // `columns_commit` lets a later load detect a rollback to a snapshot that still needs those columns.
             if std::mem::take(&mut target.rows.has_removed_columns) {
                 self.progress.columns_commit = Some(self.progress.commit.clone());
             }
         }
 
+        // A partition's rebuild ends when it has passed the offset at which the log ended then. Once all have, only the
+        // types that fields have lost are still remembered.
         let positions = &self.progress.positions;
         self.progress
             .rebuilt_below
@@ -58,6 +69,8 @@ impl Writer {
             self.progress.former_types = target.rows.former_types.clone();
         }
 
+        // This commit applies a scan of the log for missed deletes. That resolves all doubts but those since the scan
+        // began.
         let reconciles = self.due_log_keys().is_some();
         if reconciles {
             self.progress.doubts = self.new_doubts.clone();
@@ -81,6 +94,7 @@ impl Writer {
             self.lake.back_off(failures).await;
         };
 
+        // An attempt adds its findings to a copy of the progress, so the writer takes them from the committed table.
         let stored = Progress::of(&table)?;
         self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
         let has_ended_read = self.has_ended_read();
@@ -114,11 +128,14 @@ impl Writer {
     }
 
     /// Fails unless the table has the progress and the schema that this writer started from.
+    /// The target is the table as this writer knows it, and is `None` if it has none yet.
     pub(super) fn check(&self, table: Option<&Table>) -> Result<()> {
         let is_same = match (table, &self.target) {
             (Some(table), Some(target)) => {
                 let (commit, difference) =
                     Progress::of(table)?.map(|progress| (progress.commit, progress.difference)).unwrap_or_default();
+                // `planted` is a deliberate bug that only tests turn on. A rollback can change the difference without a
+                // new commit.
                 (commit == self.committed.commit || planted("table-ignores-other-writer"))
                     && difference == self.committed.difference
                     && table.metadata.table_uuid == target.uuid
@@ -134,7 +151,9 @@ impl Writer {
         if is_same { Ok(()) } else { Err(Error::Superseded) }
     }
 
+    /// Makes one attempt at the commit, and returns the table that has it.
     async fn attempt(&self) -> Result<Table> {
+        // Maintenance takes the same lock for its commits.
         let mut index = self.state.index.lock().await;
         let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
         let stored = Progress::of(&table)?;
@@ -152,6 +171,7 @@ impl Writer {
         }
 
         let log = self.due_log_keys();
+        // An upsert table deletes rows for the keys that it has touched, for a scan's result, and at the end of a read.
         let has_deletes =
             target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some() || self.has_ended_read());
         let timestamp_id = kafka_field(&target.rows.schema, KafkaColumn::Timestamp).id;
@@ -170,6 +190,7 @@ impl Writer {
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
         if has_deletes {
             // The rows with which a table was adopted, and those that `resume` has accepted, are already known.
+            // Foreign rows are those that another engine has written without `_kafka`.
             let foreign_rows = Some(index.foreign_rows()).filter(|rows| *rows > 0);
             if foreign_rows > progress.foreign_rows && progress.is_edited == Some(true) {
                 progress.difference.get_or_insert_with(|| FOREIGN_ROWS.to_owned());
@@ -177,9 +198,12 @@ impl Writer {
             progress.foreign_rows = foreign_rows;
         }
 
+        // A placeholder takes a large value from its key's previous row. An event that was read late may have had that
+        // value.
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }
+        // The scan has kept rows about which the log says nothing, although tombstones have probably been missed.
         if findings.is_undecided && findings.is_loss_likely {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }

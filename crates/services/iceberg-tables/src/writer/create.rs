@@ -13,6 +13,7 @@ use crate::progress;
 use crate::rows::{KAFKA, KafkaColumn, Rows, all_optional, check_schema, initial_schema, kafka_field};
 use crate::values::{Value, debezium};
 
+/// Iceberg numbers the fields of a partition spec from here.
 const FIRST_PARTITION_FIELD_ID: i32 = 1000;
 
 /// Fails unless a table that the service does not write from this topic is waiting for it. One with rows must say so,
@@ -34,6 +35,8 @@ pub(super) fn check_vacant(table: &Table, topic: &str) -> Result<()> {
 }
 
 impl Writer {
+    /// Creates or adopts the table, and appends the records that have waited for it. Fails with `Superseded` if another
+    /// writer has been faster.
     pub(super) async fn create(&mut self, mode: Mode) -> Result<()> {
         let table = match self.lake.catalog.load(&self.table_name).await? {
             Some(table) if Mode::for_topic(&table, &self.topic.name).is_some() => return Err(Error::Superseded),
@@ -46,9 +49,12 @@ impl Writer {
         let hasher = self.state.index.lock().await.hasher();
         let target = self.target.insert(Target::new(&table, &self.topic, &self.committed, hasher)?);
         self.first_record = None;
+        // These are the tombstones and undecodable records that came before any record had shown the table's mode.
         for (record, cause) in std::mem::take(&mut self.undecided) {
             let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
             self.state.count_record(is_exact.expect("these values add no columns"));
+            // An older record of a deleted key may still come from another partition. This time lets the writer notice
+            // that.
             if record.value.is_none() && mode != Mode::Append {
                 self.progress.newest_delete_ms = self.progress.newest_delete_ms.max(Some(order::time_of(&record)));
             }
@@ -61,14 +67,16 @@ impl Writer {
         properties.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     }
 
+    /// Creates the table in the catalog, which chooses its location.
     async fn create_new(&mut self, mode: Mode) -> Result<Table> {
         let (schema, spec) = self.define(mode)?;
         let mut properties = self.properties(mode);
         properties.insert("format-version".to_owned(), "2".to_owned());
+        let first_schema_id = 0;
         let new = NewTable {
             name: self.table_name.clone(),
             location: None,
-            schema: schema.to_json(0),
+            schema: schema.to_json(first_schema_id),
             partition_spec: Some(spec),
             write_order: None,
             properties,
@@ -89,13 +97,15 @@ impl Writer {
     fn define(&mut self, mode: Mode) -> Result<(Schema, PartitionSpec)> {
         let options = &self.topic.options;
         let initial = initial_schema();
-        let kafka_ids = initial.root().last_id();
+        // The initial schema has only `_kafka`, so this is the highest id of its fields.
+        let last_kafka_id = initial.root().last_id();
         let timestamp_id = kafka_field(&initial, KafkaColumn::Timestamp).id;
-        let mut rows = Rows::new(initial, kafka_ids, PartitionSpec::default())?;
+        let mut rows = Rows::new(initial, last_kafka_id, PartitionSpec::default())?;
         rows.declare(&options.columns);
         for item in options.partition_by(mode) {
             rows.declare_parents(&item.path);
         }
+        // The row itself is discarded. Appending it adds the columns that the first record needs.
         if let Some(record) = &self.first_record
             && let Ok(value) = self.decoder.decode(record, options.format)
             && let Some(value) = debezium::row_of(value, mode)
@@ -109,15 +119,17 @@ impl Writer {
                 let cause = format!("the first record has no value for the partition column {}", item.path.join("."));
                 needs_declaration(&cause)
             })?;
+            // An empty path stands for the record's timestamp.
             let source_id = if item.path.is_empty() { timestamp_id } else { column.id };
             let name = partition_field_name(item, column);
             spec.fields.push(PartitionField { source_id, field_id, name, transform: item.transform.clone() });
         }
+        // This only checks that each transform suits its column's type.
         Partitioner::new(&spec, &rows.schema).map_err(|error| needs_declaration(&error.to_string()))?;
 
         // The other columns come with the first commit, so that all its records decide their types.
         let is_needed =
-            |leaf: &Field| leaf.id <= kafka_ids || spec.fields.iter().any(|field| field.source_id == leaf.id);
+            |leaf: &Field| leaf.id <= last_kafka_id || spec.fields.iter().any(|field| field.source_id == leaf.id);
         Ok((rows.schema.project(is_needed), spec))
     }
 
@@ -134,15 +146,18 @@ impl Writer {
         }
         let schema = Schema::new(fields);
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
+        // This only checks that the service can compute the table's partitions.
         Partitioner::new(table.metadata.spec()?, &schema)?;
 
         let mut properties = self.properties(mode);
+        // The columns up to this id keep the types that the user has chosen.
         properties.insert(ADOPTED_PROPERTY.to_owned(), last_assigned_field_id.to_string());
         if has_rows(table) {
             properties.insert(ADOPTED_ROWS_PROPERTY.to_owned(), true.to_string());
         }
         let mut commit = table.conditional_commit();
         commit.requirements.push(Requirement::AssertLastAssignedFieldId { last_assigned_field_id });
+        // In Iceberg's protocol, the schema id -1 means the schema that this commit adds.
         commit.updates = vec![
             Update::AddSchema {
                 schema: schema.to_json(table.metadata.next_schema_id()),

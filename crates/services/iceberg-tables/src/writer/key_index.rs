@@ -45,6 +45,7 @@ pub(super) fn hash_of(entry: Entry) -> Entry {
     entry >> 48 << 48
 }
 
+/// The entry's number. In this index, it is the row's position in its data file.
 pub(super) fn number_of(entry: Entry) -> u32 {
     (entry >> 16) as u32
 }
@@ -67,21 +68,27 @@ pub(crate) struct KeyHasher {
 }
 
 impl KeyHasher {
+    /// The same hasher with the renames and the comparison of keys that a table's progress has.
     pub(super) fn for_table(self, progress: &Progress) -> KeyHasher {
         let compares_values = progress.key_types.compares_values;
         KeyHasher { names: Arc::new(progress.key_names.clone()), compares_values, ..self }
     }
 
+    /// The entry of a record's key, with the number 0. Keys that belong to the same row have the same hash.
     #[inline]
     pub(super) fn hash(&self, mode: Mode, partition: i32, key: &[u8]) -> Entry {
         let mut hasher = self.keyed;
         match mode {
+            // After a change of the keys' schema, keys in JSON are compared by their values, so `1` and `"1"` are one
+            // key.
             _ if self.compares_values
                 && let Some(identity) = identity_by_value(mode, &self.names, key) =>
             {
                 hasher.write(&identity);
             }
+            // Such a key is a plain 64-bit number, which has neither a schema nor names.
             Mode::ChangesByNumber if key.len() == size_of::<i64>() => hasher.write(key),
+            // The key of a change event counts without its schema, and with the names that its columns had first.
             Mode::Changes | Mode::ChangesByNumber => hasher.write(&self.names.identity(key_payload(key))),
             Mode::Upsert => hasher.write(key),
             Mode::Append | Mode::UpsertByPartition => {
@@ -89,6 +96,7 @@ impl KeyHasher {
                 hasher.write(key);
             }
         }
+        // The hash's lowest bit is always set, because an entry of 0 marks an empty slot.
         hash_of(hasher.finish128().as_u128()) | 1 << 48 | Entry::from(partition as u16)
     }
 }
@@ -103,6 +111,7 @@ pub(super) struct Run {
 }
 
 impl Run {
+    /// The first slot that the entry can have: the top 64 bits of its hash, scaled to `spread`.
     fn home(&self, entry: Entry) -> usize {
         (((entry >> 64) * self.spread as u128) >> 64) as usize
     }
@@ -126,18 +135,21 @@ impl RunFile {
     }
 
     /// Takes the entries.
+    /// Sorts them, and appends them to the file as one run.
     pub(super) fn write_run(&mut self, entries: &mut Vec<Entry>) -> io::Result<Run> {
         let file = match &self.file {
             Some(file) => file,
             None => self.file.insert(tempfile::tempfile_in(&self.directory)?),
         };
         entries.sort_unstable();
+        // A fifth of the slots stays empty, which keeps each entry close to its home slot.
         let mut run = Run { start: self.end, spread: entries.len() + entries.len() / 4, slots: 0 };
         let mut buffer = Vec::new();
         for window in entries.chunks(LONG_WINDOW) {
             let position = run.start + run.bytes();
             buffer.clear();
             for entry in window {
+                // Empty slots pad the run up to the entry's home. If that is taken, the entry gets the next slot.
                 let empty = run.home(*entry).saturating_sub(run.slots);
                 buffer.resize(buffer.len() + empty * ENTRY_BYTES, 0);
                 buffer.extend(entry.to_le_bytes());
@@ -154,6 +166,7 @@ impl RunFile {
     pub(super) fn find(&self, run: &Run, keys: &[impl Copy + Into<Entry>], found: &mut Vec<Entry>) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let mut window = Vec::new();
+        // If short reads for all keys would cover more than a quarter of the run, long ones are used.
         let window_slots = if keys.len() * 4 * SHORT_WINDOW > run.slots { LONG_WINDOW } else { SHORT_WINDOW };
         let mut loaded = 0..0;
         for key in keys.iter().map(|key| hash_of((*key).into())) {
@@ -164,6 +177,8 @@ impl RunFile {
                     file.read_exact_at(&mut window, run.start + (slot * ENTRY_BYTES) as u64)?;
                 }
                 let entry = Entry::from_le_bytes(window.as_chunks().0[slot - loaded.start]);
+                // The entries are sorted and never precede their homes, so an empty slot or a higher hash ends the
+                // search.
                 if entry == 0 || hash_of(entry) > key {
                     break;
                 }
@@ -204,15 +219,18 @@ impl KeyIndex {
     /// Indexes the data files that are new, and forgets those that are gone.
     pub(super) async fn follow(&mut self, live: &LiveFiles, target: &Target) -> Result<()> {
         let hasher = &target.upserts.hasher;
+        // The table compares its keys in another way now, so all files must be indexed again.
         if self.hasher.names != hasher.names || self.hasher.compares_values != hasher.compares_values {
             self.hasher = hasher.clone();
             self.runs.clear();
         }
+
         let schema = &target.rows.schema;
         let paths: HashSet<&str> = live.data.iter().map(|data| data.file.path.as_str()).collect();
         self.runs.retain(|path, _| paths.contains(path.as_str()));
         self.foreign_rows.retain(|path, _| paths.contains(path.as_str()));
         self.compact()?;
+
         let ids = [KafkaColumn::Partition, KafkaColumn::Key].map(|column| kafka_field(schema, column).id);
         let keys = schema.project(|leaf| ids.contains(&leaf.id));
         for data in &live.data {
@@ -224,6 +242,7 @@ impl KeyIndex {
         Ok(())
     }
 
+    /// Reads a data file's keys, and writes them to runs. The schema `keys` has only the partition and the key.
     async fn index(&mut self, file: &DataFile, files: &Files, keys: &Schema, mode: Mode) -> Result<Vec<Run>> {
         let mut reader = DataReader::open(files, file, keys).await?;
         let mut runs = Vec::new();
@@ -234,8 +253,10 @@ impl KeyIndex {
         while let Some(batch) = reader.next().await? {
             let partitions = &batch.columns[0];
             let keys = &batch.columns[1];
+            // A column has a word only for a value that is not null, and only a row without `_kafka` lacks a partition.
             foreign_rows += (batch.rows - partitions.words().len()) as u64;
             for (partition, key) in partitions.spans().zip(keys.spans()) {
+                // A row without a key gets no entry, because no record can replace it.
                 if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {
                     entries.push(with_number(self.hasher.hash(mode, *partition as i32, keys.bytes_at(key)), position));
                 }
@@ -253,6 +274,8 @@ impl KeyIndex {
         Ok(runs)
     }
 
+    /// Copies the runs that are still used to a new local file, if the old one is mostly garbage. A failure changes
+    /// nothing.
     fn compact(&mut self) -> io::Result<()> {
         let used: u64 = self.runs.values().flatten().map(Run::bytes).sum();
         let Some(old) = self.local.file.as_ref().filter(|_| self.local.end - used > used.max(MIN_GARBAGE_BYTES)) else {

@@ -24,6 +24,7 @@ impl KeyNames {
         self.0.is_empty()
     }
 
+    /// The names that the key's columns had first. They are `names` itself if there was no rename.
     pub(super) fn first<'a>(&'a self, names: &'a [String]) -> &'a [String] {
         self.0.iter().find(|(renamed, _)| renamed == names).map_or(names, |(_, first)| first)
     }
@@ -40,15 +41,19 @@ impl KeyNames {
     }
 
     /// `None` unless the header shows a new rename of this key's columns.
+    /// Otherwise returns these pairs with that rename. `payload` is the key without its schema.
     fn with(&self, payload: &[u8], header: &ColumnIds) -> Option<KeyNames> {
         let (names, _) = members(payload)?;
+        // The first part of a column's id is the name that it had first in its lineage, which is one series of ids.
         let in_lineage = Vec::from_iter(names.iter().map(|name| header.ids.get(name).map_or(name, |id| &id.0).clone()));
         let first = self.first(&in_lineage).to_vec();
+        // Nothing was renamed, or the rename is already known.
         if first == names || self.first(&names) != names {
             return None;
         }
 
         let mut pairs = self.0.clone();
+        // Keys that led to these names now lead to the first ones too.
         for (_, earlier) in pairs.iter_mut().filter(|(_, earlier)| *earlier == names) {
             earlier.clone_from(&first);
         }
@@ -84,6 +89,7 @@ impl Writer {
     pub(super) fn follow_key_names(&mut self, record: &ConsumerRecord) -> Result<(), Need> {
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
         let Some((header, key)) = debezium::ids_header(record).zip(record.key.as_ref()) else { return Ok(()) };
+        // The last header that was checked is remembered, because most events repeat it.
         if target.key_header.as_ref() == Some(header) {
             return Ok(());
         }
@@ -91,11 +97,13 @@ impl Writer {
         let renamed =
             debezium::parse_header(header).and_then(|ids| self.progress.key_names.with(key_payload(key), &ids));
         match renamed {
+            // A difference is reported as the condition `table-differs`.
             Some(names) if !names.is_within_limits() => _ = self.progress.difference.get_or_insert(TOO_MANY.to_owned()),
             Some(_) if target.has_rows() => return Err(Need::Commit),
             Some(names) => {
                 target.upserts.hasher.names = Arc::new(names.clone());
                 self.progress.key_names = names;
+                // A finished scan of the log has the old hashes, so it is discarded.
                 self.log_keys = None;
             }
             None => {}

@@ -2,6 +2,9 @@
 //!
 //! Keys are compared by their bytes until a table has seen a second schema. From then on, keys in JSON are compared by
 //! their values, so `1`, `"1"` and the decimal 1.00 are one key.
+//!
+//! A "read" is a connector's new read of its whole source table, which replaces the table's rows. A table "differs" if
+//! it may no longer match its topic, which raises a condition.
 
 use std::hash::Hasher;
 
@@ -68,6 +71,7 @@ enum KeyType {
 
 /// What the keys with one schema have in common. It is quick to compare.
 pub(super) enum KeyForm {
+    /// The bytes before the key's payload: its inline schema, or its schema id.
     Start(Bytes),
     /// JSON without a schema has this many quotes.
     Quotes(usize),
@@ -132,6 +136,7 @@ impl KeySchema {
                 KeyType::Other(hash(if field.encoding == Encoding::Millis { name + " ms" } else { name }))
             }
         };
+        // -1 stands for a field without a fixed scale.
         let scale = |field: &&Shape| if let Encoding::Unscaled(scale) = field.encoding { scale } else { -1 };
         let fields = fields_of(shape);
 
@@ -145,6 +150,8 @@ impl KeySchema {
         };
         let name = hash(name.unwrap_or_default());
         let scales: Vec<u8> = fields.iter().map(scale).flat_map(i32::to_le_bytes).collect();
+        // So a change event's fields all get the name hash 0. Of its details, only the decimals' scales change a
+        // payload.
         let field = |shape: &&Shape| (if is_plain { hash(&shape.name) } else { 0 }, key_type(shape));
         KeySchema {
             family: if is_envelope { Family::Envelope(name) } else { Family::Registry(name) },
@@ -153,7 +160,9 @@ impl KeySchema {
         }
     }
 
+    /// The types that a JSON key without a schema shows. `None` unless it is an object.
     fn inferred(key: &[u8]) -> Option<KeySchema> {
+        // An object is Debezium's decimal with a variable scale. The names do not count, so their hashes are 0.
         let field = |text: &&str| match text.as_bytes()[0] {
             b'"' => (0, KeyType::Text),
             b'{' => (0, KeyType::Decimal),
@@ -165,6 +174,7 @@ impl KeySchema {
 
     /// Whether each row's key has the same value in both schemas. A string without a schema may be a decimal's base64.
     fn continues(&self, earlier: &KeySchema) -> bool {
+        // An integer keeps its value as a decimal or as text.
         let keeps_value = |(old, new): (&(u32, KeyType), &(u32, KeyType))| {
             old == new
                 || (old.0 == new.0 && matches!((old.1, new.1), (KeyType::Integer, KeyType::Decimal | KeyType::Text)))
@@ -183,11 +193,14 @@ pub(super) fn identity_by_value(mode: Mode, key_names: &KeyNames, key: &[u8]) ->
         return None;
     }
     let payload = key_payload(key);
+    // A key with a schema can also be a single value, which has no names.
     let only_value = || Some((Vec::new(), vec![std::str::from_utf8(payload).ok().filter(|_| envelope.is_some())?]));
     let (names, texts) = members(payload).or_else(only_value)?;
 
     // Only a decimal needs its schema, which is slow to parse. The names of both kinds of decimal have this word.
+    // An envelope has its schema inline, so the decoder needs no registry.
     let decoded = envelope.filter(|text| text.contains("Decimal")).and_then(|text| Decoder::new(None).envelope(text));
+    // This yields a decimal field's text without trailing zeros, so that `1.00` equals `1`.
     let decimal = |index: usize| {
         let Some(Value::Typed(datum, shape)) = &decoded else { return None };
         let (field, datum) = match (names.get(index), datum) {
@@ -200,6 +213,7 @@ pub(super) fn identity_by_value(mode: Mode, key_names: &KeyNames, key: &[u8]) ->
         let text = text_of(field, datum).filter(|_| is_decimal(field))?;
         Some(if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &*text }.to_owned())
     };
+    // A string that holds an integer loses its quotes, so that it equals that integer.
     let value = |(index, text): (usize, &&str)| {
         let digits = text.trim_matches('"');
         decimal(index).unwrap_or_else(|| if digits.parse::<i128>().is_ok() { digits } else { *text }.to_owned())
@@ -215,10 +229,12 @@ impl Writer {
     #[inline]
     pub(super) fn follow_key_types(&mut self, record: &ConsumerRecord) -> Result<(), Need> {
         let (Some(target), Some(key)) = (&self.target, record.key.as_ref()) else { return Ok(()) };
+        // Only a key in JSON, or one that starts with the magic byte 0 and a schema id, has types.
         let may_have_types = match (target.mode, &key[..]) {
             (Mode::Append | Mode::UpsertByPartition, _) => false,
             (mode, [b'{', ..]) => mode.has_change_events() || key.starts_with(ENVELOPE_START),
             (Mode::ChangesByNumber, _) if key.len() == size_of::<i64>() => false,
+            // The schema id 0 does not exist, so this is a small number.
             (_, [0, 0, 0, 0, 0, ..]) => false,
             // Other binary keys can start like a schema id.
             (Mode::Upsert, [0, 0, _, _, _, _, ..]) => {
@@ -233,8 +249,10 @@ impl Writer {
         self.follow_new_key_form(record, key, target.mode)
     }
 
+    /// Finds the schema of a key whose form is not in the cache, notes it if it is new, and caches the form.
     #[cold]
     fn follow_new_key_form(&mut self, record: &ConsumerRecord, key: &Bytes, mode: Mode) -> Result<(), Need> {
+        // `start` is the part of the key that names or contains its schema. It is `None` for JSON without a schema.
         let start = match key[0] {
             b'{' => {
                 std::str::from_utf8(key).ok().and_then(split_envelope).map(|(_, rest)| &key[..key.len() - rest.len()])
@@ -243,6 +261,8 @@ impl Writer {
         };
         let schema = match start {
             Some(start) => {
+                // The decoder takes only values, so the key poses as one. The headers are removed, because they may
+                // name the value's schema.
                 let as_value = ConsumerRecord { value: Some(key.clone()), headers: Vec::new(), ..record.clone() };
                 match self.decoder.decode(&as_value, Format::Auto).map_err(Need::Schema)? {
                     Value::Typed(_, shape) | Value::Json(_, Some(shape)) => {
@@ -269,16 +289,20 @@ impl Writer {
         Ok(())
     }
 
+    /// Whether the record belongs to the open read or follows its end. It is true if no read is open.
     fn is_in_or_after_read(&self, record: &ConsumerRecord) -> bool {
         self.progress.read.as_ref().is_none_or(|read| read.includes_or_precedes(record, super::reads::part_of(record)))
     }
 
+    /// Remembers a new schema of the keys. The table differs if that schema's keys may not match the rows of an earlier
+    /// one.
     fn add_key_schema(&mut self, schema: KeySchema, record: &ConsumerRecord) -> Result<(), Need> {
         let time_ms = record.timestamp_ms;
         // The read removes the rows with the earlier keys.
         let is_key_of_read = self.progress.key_types.awaits_key_after_read && self.is_in_or_after_read(record);
         let target = self.target.as_mut().expect("the caller has its mode");
         let types = &mut self.progress.key_types;
+
         let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
         let is_change = relatives().next().is_some();
         // Another partition can have older records, so the table may read the source's later schema first.
@@ -286,6 +310,7 @@ impl Writer {
         let is_related = |known: &KeySchema| schema.continues(known) || (is_older && known.continues(&schema));
         let keeps_rows = !is_change || relatives().any(is_related);
 
+        // Only keys in JSON can be compared by their values.
         if is_change && !matches!(schema.family, Family::Registry(_)) && !types.compares_values {
             // The keys' hashes change, so the pending ones are committed first.
             if target.has_rows() {
@@ -293,6 +318,7 @@ impl Writer {
             }
             types.compares_values = true;
             target.upserts.hasher.compares_values = true;
+            // A finished scan of the log has the old hashes, so it is discarded.
             self.log_keys = None;
         }
         types.schemas.truncate(MAX_SCHEMAS - 1);

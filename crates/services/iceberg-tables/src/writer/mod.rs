@@ -6,6 +6,11 @@
 //!
 //! Nothing before the commit is durable or visible. After any error the writer is dropped, and the next one starts from
 //! the table's progress. Safety rests only on the conditional commit, so two writers of one table do no harm.
+//!
+//! The progress has the table's offsets. A table "differs" if it may no longer match its topic, which raises a
+//! condition. A "doubt" is a reason why it may have missed deletes, and a "scan" of the log resolves it. A "read" is a
+//! connector's new read of its whole source table. A "placeholder" stands in a change event for a large value that has
+//! not changed.
 
 mod commit;
 mod create;
@@ -144,11 +149,13 @@ struct Target {
 
 impl Writer {
     /// Loads the table. `topic` must know all its logs.
+    /// Fails with `Error::Stopped` if the table cannot continue without an operator's decision.
     pub(crate) async fn open(lake: Arc<Lake>, state: Arc<TableState>, topic: Arc<Topic>) -> Result<Writer> {
         let table_name = topic.table_name();
         *state.table_name.lock() = Some(table_name.clone());
         let mut table = lake.catalog.load(&table_name).await?;
         // This comes first, because `resume` is no remedy for another topic's table.
+        // A table that was created in advance counts as missing until the first record makes the writer adopt it.
         if let Some(other) = table.take_if(|table| Mode::for_topic(table, &topic.name).is_none()) {
             create::check_vacant(&other, &topic.name)?;
         }
@@ -163,6 +170,7 @@ impl Writer {
 
         let hasher = state.index.lock().await.hasher();
         let target = table.as_ref().map(|table| Target::new(table, &topic, &committed, hasher)).transpose()?;
+        // After a mirror's switch to this cluster, the topic has another id, which the next commit records.
         let progress =
             Progress { topic_id: topic.id.to_string(), former_ids: topic.former_ids.clone(), ..committed.clone() };
         let decoder = Decoder::new(lake.registry.clone());
@@ -186,6 +194,8 @@ impl Writer {
         };
 
         writer.observe(topic);
+        // The previous writer may have ended between the commit of a read and the removal of the columns that it has
+        // emptied.
         writer.remove_replaced_columns();
         Ok(writer)
     }
@@ -199,6 +209,9 @@ impl Writer {
         self.doubt_recent_gaps(&topic);
         let partitions = self.progress.positions.len().max(topic.logs.len());
         self.progress.positions.resize(partitions, Position::default());
+        // The writer has caught up to a description's time once it has passed that description's ends. The oldest
+        // description that it has not passed stays the milestone, because it may never reach the newest one of a busy
+        // topic.
         for candidate in [self.milestone.take(), Some(topic.clone())].into_iter().flatten() {
             if candidate.lag(&self.progress) == Some(0) {
                 self.progress.caught_up_ms = self.progress.caught_up_ms.max(candidate.described_ms);
@@ -212,6 +225,7 @@ impl Writer {
     /// The memory of what is not committed. Growing vectors take up to twice their length.
     pub(crate) fn memory(&self) -> usize {
         self.target.as_ref().map_or(self.undecided_bytes, |target| {
+            // The estimate counts the statistics of at most 100 columns for each file.
             let pending = target.pending.len() * target.rows.batch.columns.len().min(100) * PENDING_COLUMN_BYTES;
             2 * (target.rows.bytes + target.upserts.memory()) + target.partition_bytes() + pending
         })
@@ -219,6 +233,8 @@ impl Writer {
 
     /// The action that frees the most memory.
     pub(crate) fn relief(&self) -> Need {
+        // A flush frees only the buffered rows, which count twice. So it is chosen if they are more than half of the
+        // memory.
         if self.target.as_ref().is_some_and(|target| 4 * target.rows.bytes > self.memory()) {
             Need::Flush
         } else {
@@ -232,6 +248,7 @@ impl Writer {
         let now = &self.progress;
         let before = &self.committed;
         // An idle table records that it has missed no tombstone, so that a restart needs no scan.
+        // It does so after half of `delete.retention.ms`, but at most once an hour.
         let is_outdated =
             |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
         now.positions != before.positions
@@ -255,11 +272,13 @@ impl Writer {
     }
 
     /// Appends a record, unless something is needed first.
+    /// After a `Need`, the caller provides it and passes the same record again.
     #[inline]
     pub(crate) fn append(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
         if let Some(need) = self.target.as_ref().and_then(Target::need) {
             return Err(need);
         }
+        // The commit that applies a read's end comes before any later record.
         if self.has_ended_read() {
             return Err(Need::Commit);
         }
@@ -267,6 +286,8 @@ impl Writer {
             return self.end_read(record, end);
         }
 
+        // Only the pattern has selected this compacted topic, and the record is the state of Connect or a registry,
+        // which may have secrets.
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
@@ -274,11 +295,13 @@ impl Writer {
         let has_filler_key = record.headers.iter().any(|header| header.key == FILLER_KEY_HEADER);
         let keyless = has_filler_key.then(|| ConsumerRecord { key: None, ..record.clone() });
         let record = keyless.as_ref().unwrap_or(record);
+        // This stops the table if the connector has only guessed which column of its source is which.
         self.check_proven(record)?;
         if self.target.as_ref().is_some_and(|target| target.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
         }
 
+        // `part` says how the record relates to a read, if its header names one.
         let part = reads::part_of(record);
         self.follow_read(part.and_then(Part::id))?;
         self.has_differed = false;
@@ -290,6 +313,7 @@ impl Writer {
         let mut is_row = false;
         match &mut self.target {
             Some(target) => {
+                // A record from before the running rebuild is replayed: its values are converted to the table's types.
                 let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
                 target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
                 target.rows.is_in_read =
@@ -300,10 +324,12 @@ impl Writer {
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
 
+                // In these modes, a key has one row across all partitions, so its events can be read out of order.
                 let may_move = !matches!(target.mode, Mode::Append | Mode::UpsertByPartition) && record.key.is_some();
                 is_row = target.rows.batch.rows > rows_before;
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
 
+                // A truncate that Connect has not written to every partition removes only the rows of its own.
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|header| header.key != BROADCAST_HEADER);
                 let keyless_change = target.upserts.take_keyless_change();
@@ -325,6 +351,7 @@ impl Writer {
                     self.doubt_order(record, is_row);
                 }
             }
+            // There is no table yet. The first record that shows whether the topic has change events decides its mode.
             None => {
                 let may_be_changes = self.topic.options.mode != Some(Mode::Append);
                 let size = |record: &ConsumerRecord| {
@@ -350,6 +377,7 @@ impl Writer {
             }
         }
 
+        // The offsets before the record may be a gap, in which compaction may have removed a tombstone.
         self.skip_to(record.partition.partition, Position(record.offset, None));
         self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
         if has_placeholder {
@@ -377,6 +405,7 @@ impl Writer {
             std::mem::replace(&mut self.progress.positions[partition as usize], Position(offset, None));
         self.milestone = None;
         self.log_keys = None;
+        // These rows must not count as deleted just because the log lacks their keys.
         self.progress.keep_rows_below(partition, read);
         self.differ(format!(
             "partition {partition} was truncated from offset {read} to {offset}, as by a restore or a failover; the table \
@@ -390,6 +419,7 @@ impl Writer {
         self.topic.options.mode.unwrap_or(if is_compacted { Mode::Upsert } else { Mode::Append })
     }
 
+    /// Makes the table differ. It keeps the first cause.
     fn differ(&mut self, cause: String) {
         self.has_differed = true;
         self.progress.difference.get_or_insert(cause);
@@ -432,6 +462,7 @@ impl Writer {
     }
 }
 
+/// Fetches a schema into the registry client's cache, so that the next attempt to decode finds it or its error.
 pub(crate) async fn fetch_schema(lake: &Lake, id: SchemaId) -> Result<()> {
     let Some(registry) = &lake.registry else { return Ok(()) };
     match registry.fetch(id).await {
@@ -453,6 +484,7 @@ impl Target {
         rows.is_blank |= committed.commit.is_empty();
         rows.has_valid_types = mode.has_change_events();
         rows.former_types = committed.former_types.clone();
+        // If another engine has swapped the names of columns, they stay linked to their fields.
         rows.keep_fields(table);
         let needs_id_search = rows.has_valid_types && !rows.is_blank && !rows.renames.has_lineages();
         Ok(Target {
@@ -476,6 +508,7 @@ impl Target {
         })
     }
 
+    /// What must happen before the next record, if the buffer or the pending files have reached a limit.
     #[inline]
     fn need(&self) -> Option<Need> {
         if self.pending.len() >= MAX_PENDING_FILES || self.upserts.needs_commit() {
@@ -491,6 +524,7 @@ impl Target {
         self.rows.partitions.len().saturating_sub(1) * self.rows.batch.columns.len() * PARTITION_COLUMN_BYTES
     }
 
+    /// Whether it has rows or deletes that are not committed.
     fn has_rows(&self) -> bool {
         self.rows.batch.rows > 0 || !self.pending.is_empty() || self.upserts.memory() > 0
     }
@@ -503,6 +537,8 @@ impl Target {
         mut value: Value<'_>,
         lake: &Lake,
     ) -> std::result::Result<bool, Full> {
+        // Debezium sends a bit string with its lowest byte first. The table has the highest first, unless earlier rows
+        // do not.
         if let Value::Typed(datum, shape) = &mut value
             && shape.has_bits
         {

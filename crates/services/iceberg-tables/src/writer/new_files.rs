@@ -24,6 +24,7 @@ impl<'a> NewFiles<'a> {
     pub(super) async fn write(&mut self, batch: Batch) -> Result<Vec<usize>> {
         let mut order = Vec::with_capacity(batch.rows);
         for part in self.rows.partitioner.split(batch) {
+            // The open file continues from the previous batch only if it is for the same table partition.
             if let Some(other) = self.open.take_if(|file| *file.partition() != part.partition) {
                 self.finished.push(other.finish().await?);
             }

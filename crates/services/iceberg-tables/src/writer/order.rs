@@ -66,6 +66,7 @@ pub(super) fn put_in_order(events: &mut [KeyEvent]) -> Option<i64> {
             continue;
         }
         // Timestamps can go back within a partition, and that must not change its order.
+        // So each event gets the lowest time among itself and the later events of its partition.
         let mut later: BTreeMap<i32, i64> = BTreeMap::new();
         for event in events.iter_mut().rev() {
             let time_ms = later.entry(event.partition()).or_insert(i64::MAX);
@@ -74,6 +75,7 @@ pub(super) fn put_in_order(events: &mut [KeyEvent]) -> Option<i64> {
         }
         let late = events.windows(2).filter(|pair| pair[1].time_ms < pair[0].time_ms);
         late_ms = earliest(late_ms, late.map(|pair| pair[1].time_ms).min());
+        // The sort is stable, so of two events with the same time, the one that was read later wins.
         events.sort_by_key(|event| event.time_ms);
     }
     late_ms

@@ -1,6 +1,8 @@
 //! Follows a connector's [new read](data::read) of the source table. The commit after its end removes the rows that it lacks.
 //!
 //! The state is committed with the offsets, and each row has its record's headers, so another writer can finish the read.
+//!
+//! A table "differs" if it may no longer match its topic. A complete read repairs it, and so clears that difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,6 +73,7 @@ impl Read {
     }
 
     /// Retention or a transform may have removed rows. Their old versions must then stay.
+    /// Returns whether the read may remove the rows that it lacks.
     pub(super) fn replaces_rows(&self) -> bool {
         self.may_lack_rows || self.is_whole()
     }
@@ -81,6 +84,7 @@ impl Read {
         part.and_then(Part::id) == Some(self.id) || self.ends.contains_key(&record.partition.partition)
     }
 
+    /// Whether the table has had as many rows of the read as its end states.
     fn is_whole(&self) -> bool {
         self.end.as_ref().is_some_and(|(_, rows, _)| self.rows >= *rows)
     }
@@ -113,10 +117,12 @@ impl Progress {
         // A placeholder keeps the value of the row that it replaces, which may be one from before the read.
         let may_have_old_values = !is_whole && self.newest_placeholder_ms.is_some();
         let keeps_old_values = counts.has_other_rows || has_foreign_rows || has_lost_rows || may_have_old_values;
+        // Only the read's rows and later ones are left, so the columns that none of them has used are empty.
         if replaces_rows && read.has_all_columns && !keeps_old_values {
             self.empty_columns = columns.columns_except(&read.columns);
         }
 
+        // `predates_reset` is a rollback to before a rebuild, whose lost columns a read does not restore.
         let has_all_rows = replaces_rows && !may_have_old_values;
         if has_all_rows && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
             self.difference = None;
@@ -140,11 +146,13 @@ fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
     record.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
 
+/// How the record relates to a read, if its header says so: as one of its rows, or as a change during it.
 #[inline]
 pub(super) fn part_of(record: &ConsumerRecord) -> Option<Part> {
     Part::parse(header(record, PART_HEADER)?)
 }
 
+/// The end of a read, if the record is the marker that the connector writes to each partition.
 #[inline]
 pub(crate) fn end_of(record: &ConsumerRecord) -> Option<End> {
     End::parse(header(record, END_HEADER)?)
@@ -157,7 +165,8 @@ impl Writer {
         self.progress.read.as_ref().is_some_and(Read::has_ended)
     }
 
-    /// Until when a commit would show readers the old and the new rows of a table without a key together.
+    /// Whether the commit should wait for the end of a read. In a table without a key, an earlier commit would show
+    /// readers the old and the new rows together.
     pub(crate) fn defers_commit(&self) -> bool {
         let is_young = |read: &Read| self.lake.clock.now_ms() - read.began_ms < MAX_DEFERRAL_MS;
         self.progress.read.as_ref().is_some_and(|read| read.has_keyless_rows && is_young(read))
@@ -170,6 +179,7 @@ impl Writer {
             return Ok(());
         };
         let Progress { read, last_read, .. } = &mut self.progress;
+        // The ids rise with each read of a connector, so only a newer read replaces an open one.
         if read.as_ref().is_some_and(|open| open.id >= id) || last_read.as_ref().is_some_and(|last| last.id == id) {
             return Ok(());
         }
@@ -190,6 +200,7 @@ impl Writer {
         self.follow_read(Some(end.id))?;
         let partition = record.partition.partition;
         if let Some(read) = self.progress.read.as_mut().filter(|read| read.id == end.id) {
+            // The number is JSON from a header converter, or plain text.
             let count = |text| debezium::parse_header(text).or_else(|| str::from_utf8(text).ok()?.parse().ok());
             let partitions = header(record, PARTITIONS_HEADER).and_then(count).unwrap_or(1);
             end.signal.truncate(end.signal.floor_char_boundary(MAX_SIGNAL_BYTES));
@@ -204,12 +215,15 @@ impl Writer {
             // If retention has deleted records, the table stops until it is resumed.
             let has_skipped = self.progress.was_resumed || !self.progress.lost_below.is_empty();
             let is_compacted = self.topic.tombstone_retention_ms.is_some();
+            // The connector's count is exact if it cannot have dropped rows on their way to the topic.
             let is_exact = member("count").is_some_and(|count| count == "exact");
             read.may_lack_rows = is_compacted && is_exact && end.has_key && !has_skipped;
             read.end = Some((partitions, end.rows, end.signal));
 
             let key_types = &mut self.progress.key_types;
+            // Compaction has removed all rows of the read, so only the next key shows their schema.
             key_types.awaits_key_after_read |= read.may_lack_rows && read.rows == 0 && read.ends.is_empty();
+            // Without the cached forms, the next key's schema is checked again.
             if let Some(target) = self.target.as_mut().filter(|_| key_types.awaits_key_after_read) {
                 target.key_forms.clear();
             }
@@ -218,6 +232,7 @@ impl Writer {
             read.ends.entry(partition).or_insert(record.offset);
         }
 
+        // The offsets before the marker may be a gap, in which compaction may have removed a tombstone.
         self.skip_to(partition, Position(record.offset, None));
         self.progress.positions[partition as usize] = Position(record.offset + 1, record.leader_epoch);
         Ok(())
@@ -243,6 +258,7 @@ impl Writer {
             read.rows += 1;
             read.has_keyless_rows |= record.key.is_none();
         } else if let Some(key) = &record.key {
+            // The key has changed during the read, so a difference from its old row does not count as a correction.
             let entry = target.upserts.hasher.hash(target.mode, record.partition.partition, key);
             target.upserts.changed_keys.insert(hash_of(entry));
         }
@@ -253,6 +269,7 @@ impl Writer {
         let Some(Target { rows, .. }) = &mut self.target else { return };
         match self.progress.read.as_ref().filter(|read| read.has_ended() && read.replaces_rows()) {
             Some(read) => rows.promote(&rows.columns_except(&read.columns)),
+            // Without a read, the columns that an earlier one has emptied give up their names.
             None if self.progress.read.is_none() => rows.promote(&rows.empty_columns.clone()),
             None => {}
         }

@@ -103,12 +103,14 @@ impl Writer {
             return;
         }
         self.recent_gaps.insert(partition);
+        // The settings since then are not all known, so the gap counts, but as an unlikely one.
         if self.topic.watched_ms > self.progress.caught_up_ms {
             self.add_gap(partition, false);
         }
         let Some(retention_ms) = self.topic.tombstone_retention_ms else { return };
         let log = self.topic.logs.get(partition as usize).copied().flatten();
         let delay_ms = self.lake.clock.now_ms() - self.progress.caught_up_ms;
+        // A placeholder below this end may stand for a large value whose event compaction has removed.
         if delay_ms > MIN_COMPACTION_DELAY_MS {
             self.progress.compacted_below.extend(log.map(|log| (partition, log.end)));
         }
@@ -120,6 +122,7 @@ impl Writer {
     }
 
     /// Takes the next description, before it moves the time at which the writer has caught up.
+    /// If the settings may have changed since the last description, the gaps in between become unlikely doubts.
     pub(super) fn doubt_recent_gaps(&mut self, next: &Topic) {
         let partitions = std::mem::take(&mut self.recent_gaps);
         let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
@@ -130,6 +133,7 @@ impl Writer {
         }
     }
 
+    /// Notes a gap in the progress, and among the doubts that a running scan does not cover.
     fn add_gap(&mut self, partition: i32, is_likely: bool) {
         self.progress.doubts.add_gap(partition, is_likely);
         self.new_doubts.add_gap(partition, is_likely);
@@ -149,6 +153,7 @@ impl Writer {
     }
 
     /// A committed delete leaves nothing in the table with which an older record of its key could be compared.
+    /// So a row that is older than the newest committed delete starts a scan. `is_row` is false for a delete.
     #[inline]
     pub(super) fn doubt_order(&mut self, record: &ConsumerRecord, is_row: bool) {
         let time_ms = Some(time_of(record));
@@ -193,6 +198,7 @@ impl Writer {
         })
     }
 
+    /// Takes a scan's result for the next commit, if the table still hashes its keys in the same way.
     pub(crate) fn end_scan(&mut self, keys: LogKeys) {
         // Otherwise the doubts stay, and another scan begins.
         let is_comparable = keys.key_names == self.progress.key_names
@@ -201,6 +207,7 @@ impl Writer {
     }
 
     /// The scan that the next commit applies.
+    /// It is due once the table has committed all records up to the ends that the logs had after the scan.
     pub(super) fn due_log_keys(&self) -> Option<&LogKeys> {
         let position = |partition: usize| self.committed.positions.get(partition).map_or(0, |position| position.0);
         self.log_keys.as_ref().filter(|keys| keys.ends.iter().enumerate().all(|(index, end)| position(index) >= *end))
@@ -211,6 +218,7 @@ impl LogScan {
     /// Each partition to read, with the offset at which to stop. If it has a time, older records can be left out.
     pub(crate) fn ranges(&self) -> Vec<(i32, Option<i64>, i64)> {
         let doubts = &self.keys.doubts;
+        // A gap needs the whole partition. A late row needs only the deletes since its time, from every partition.
         let range = |(partition, position): (i32, &Position)| match doubts.gaps.contains(&partition) {
             true => Some((partition, None, position.0)),
             false => doubts.late_ms.map(|time_ms| (partition, Some(time_ms.max(0)), position.0)),
@@ -230,9 +238,11 @@ impl LogScan {
         let Position(end, epoch) = self.keys.positions[partition as usize];
         let Some(key) = record.key.as_deref().filter(|_| record.offset < end) else { return Ok(()) };
         let has_gap = self.keys.doubts.gaps.contains(&partition);
+        // A later epoch below the table's offset shows that this is not the log that the table has read.
         if has_gap && epoch.is_some() && record.leader_epoch > epoch {
             return Err(truncated(partition));
         }
+        // The loop repeats after a missing schema has been fetched.
         let is_delete = loop {
             let value = self.decoder.decode(record, self.topic.options.format);
             if !self.mode.has_change_events() {
@@ -254,6 +264,7 @@ impl LogScan {
         Ok(())
     }
 
+    /// Appends a delete's time to the local file, and returns the delete's number.
     fn add_delete(&mut self, time_ms: i64) -> io::Result<u32> {
         let times = match &mut self.keys.times {
             Some(times) => times,
@@ -264,8 +275,10 @@ impl LogScan {
         Ok(self.deletes)
     }
 
+    /// Writes the collected entries as one sorted run, with only the last record of each key and partition.
     fn write_run(&mut self) -> io::Result<()> {
-        // The sort is stable, and `dedup` keeps the first.
+        // The sort is stable, and `dedup` keeps the first, which is the last record after the reversal. Both ignore the
+        // number.
         self.entries.reverse();
         self.entries.sort_by_key(|entry| with_number(*entry, 0));
         self.entries.dedup_by_key(|entry| with_number(*entry, 0));
@@ -276,6 +289,7 @@ impl LogScan {
     }
 
     /// `topic` must have been described after the last record was read.
+    /// Fails if a log with a gap has been truncated or recreated.
     pub(crate) fn finish(mut self, topic: &Topic) -> Result<LogKeys> {
         self.write_run()?;
         let mut keys = self.keys;
@@ -285,7 +299,10 @@ impl LogScan {
             let log = topic.logs.get(partition as usize).copied().flatten();
             let log =
                 log.filter(|log| topic.id == self.topic.id && log.end >= *end).ok_or_else(|| truncated(partition))?;
+            // Compaction may have removed a scanned record for a later one, so the result waits until the table has
+            // those too.
             *end = log.end;
+            // Retention may have deleted records during the scan, so the rows below the new start prove nothing.
             let start = keys.starts.entry(partition).or_default();
             *start = log.start.max(*start);
         }
@@ -301,6 +318,7 @@ impl LogKeys {
     /// Whether a file may have stale rows. Its bound is that of the timestamps.
     pub(super) fn concerns(&self, data: &LiveFile) -> bool {
         let newest_ms = data.upper_bound.map_or(i64::MAX, |micros| micros / 1000);
+        // A negative time is that of a row without a timestamp, which the bound does not cover.
         !self.doubts.gaps.is_empty() || self.doubts.late_ms.is_some_and(|late_ms| late_ms <= newest_ms || late_ms < 0)
     }
 
@@ -323,9 +341,11 @@ impl LogKeys {
         while let Some(batch) = reader.next().await? {
             let mut spans: Vec<_> = batch.columns.iter().map(iceberg::Column::spans).collect();
             for _ in 0..batch.rows {
+                // Each is the index of the row's value in that column, or `None` for a null.
                 let [partition, offset, micros, key] = [0, 1, 2, 3].map(|index| spans[index].next()?.values.next());
                 let word =
                     |column: usize, index: Option<usize>| index.map(|index| batch.columns[column].words()[index]);
+                // Only a live row with a key is checked, and only if the scan has covered its offset.
                 if let (Some(partition), Some(offset), Some(key)) = (word(0, partition), word(1, offset), key)
                     && self.positions.get(partition as usize).is_some_and(|end| offset < end.0)
                     && deleted.binary_search(&position).is_err()
@@ -356,6 +376,7 @@ impl LogKeys {
         // Pairs of a row's index and another partition, in which its key's last record is a newer delete.
         let mut newer_deletes = BTreeSet::new();
         let mut found = Vec::new();
+        // The runs are in the order of the log, so a later record of a key overrides an earlier one.
         for run in &self.runs {
             self.local.find(run, rows, &mut found)?;
             for record in found.drain(..) {
@@ -377,6 +398,7 @@ impl LogKeys {
         for (index, row) in rows.drain(..).enumerate() {
             let is_stale = match has_value[index] {
                 _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => true,
+                // Only a partition with a gap was scanned as a whole, so only there does a missing key prove anything.
                 _ if !self.doubts.gaps.contains(&row.partition) => false,
                 Some(true) => false,
                 // A replica that compacts later can have a tombstone that the writer has not seen.
@@ -384,6 +406,7 @@ impl LogKeys {
                     findings.is_loss_likely = true;
                     true
                 }
+                // Retention or a truncation may have taken the record, so the row stays.
                 Some(false) | None => {
                     findings.is_undecided = true;
                     findings.is_loss_likely |= !self.doubts.unlikely_gaps.contains(&row.partition);

@@ -1,5 +1,8 @@
 //! The work of one commit for an open [read](super::reads): it compares the read's rows with those that they replace, and at
 //! the read's end it finds the stale rows.
+//!
+//! In a read, a connector sends every row of its source table again. A stale row is one from before the read that the
+//! read lacks. A row is "corrected" if it differs from the one that it replaces.
 
 use std::hash::Hasher;
 
@@ -47,6 +50,7 @@ impl<'a> Tally<'a> {
     }
 
     /// A key with a change says nothing about the copy, because its old row may have been right until then.
+    /// So it returns whether the key's old and new rows are compared. Without keys, all rows are compared at the end.
     fn is_compared(&self, key: Entry) -> bool {
         !self.read.has_keyless_rows && !self.target.upserts.changed_keys.contains(&hash_of(key))
     }
@@ -60,6 +64,7 @@ impl<'a> Tally<'a> {
     }
 
     /// The positions to delete from a file, beyond those that are `deleted`. There are none before the read's end.
+    /// It counts the stale rows in any case, but returns them only if the read is complete enough to replace rows.
     pub(super) async fn sweep(&mut self, file: &DataFile, deleted: &[u32]) -> Result<Vec<u32>> {
         if !self.read.has_ended() {
             return Ok(Vec::new());
@@ -72,11 +77,14 @@ impl<'a> Tally<'a> {
         let id_text = read.id.to_string();
 
         let mut stale = Vec::new();
+        // These are the read's own rows, which are collected only for a table without a key.
         let mut fresh = Vec::new();
         let mut has_other_rows = false;
+        // The columns 0 to 3 are the partition, the offset, the headers' keys and the headers' values.
         let mut classify = |position: u32, batch: &Batch, spans: &[Span]| {
             let word = |column: usize| batch.columns[column].words()[spans[column].values.clone()].first().copied();
             let end = word(0).and_then(|partition| read.ends.get(&(partition as i32)));
+            // `None` means that the row has no `_kafka`, or that its partition has no end of the read.
             let is_later = word(1).zip(end).map(|(offset, end)| offset > *end);
             if is_later == Some(true) || deleted.binary_search(&position).is_ok() {
                 return;
@@ -95,6 +103,7 @@ impl<'a> Tally<'a> {
             // Most headers are not worth parsing.
             let values = texts(3);
             let values = values.filter(|value| value.windows(id_text.len()).any(|window| window == id_text.as_bytes()));
+            // A row without this read's id in a header is from before the read.
             match values.filter_map(Part::parse).find(|part| part.id() == Some(read.id)) {
                 None => stale.push(position),
                 Some(Part::Row(_)) if read.has_keyless_rows => fresh.push(position),
@@ -115,9 +124,11 @@ impl<'a> Tally<'a> {
         Ok(if read.replaces_rows() { stale } else { Vec::new() })
     }
 
+    /// Hashes the read's rows in the pending files, and counts those that have no equal among the replaced rows.
     pub(super) async fn finish(mut self) -> Result<Counts> {
         let target = self.target;
         let mut positions = vec![Vec::new(); target.pending.len()];
+        // `row_of` leaves out the keys whose last event is a delete.
         let last_events = by_key(&target.upserts.flushed).filter_map(<[_]>::last);
         for row in last_events.filter(|event| self.is_compared(event.entry)).filter_map(|event| row_of(event.entry)) {
             let (index, position) = target.locate(row);
@@ -129,6 +140,7 @@ impl<'a> Tally<'a> {
         }
 
         let equal = if self.is_uncounted { 0 } else { count_common(&mut self.old, &mut self.new) };
+        // Without a key, every old row is stale. One with an equal row in the read does not count as removed.
         let stale = if self.read.has_keyless_rows { self.stale - equal } else { self.stale };
         Ok(Counts {
             corrected: self.new.len() as u64 - equal,
@@ -177,6 +189,7 @@ async fn visit(
     wanted: Option<&[u32]>,
     visitor: Visitor<'_>,
 ) -> Result<()> {
+    // Whether a wanted position is in `from..to`.
     let has_any = |from: u32, to: u32| {
         wanted.is_none_or(|positions| {
             let first = positions.partition_point(|position| *position < from);

@@ -82,10 +82,13 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
+    /// Appends a row with the previous values in place of its placeholders. `stored` is the key's row from a file, if
+    /// one was found. A value that cannot be found becomes a null, and gives the row an error.
     fn complete(&mut self, patch: &Patch<'_>, stored: Option<(&Picked<'_>, usize)>) {
         let [value, error] =
             [KafkaColumn::Value, KafkaColumn::Error].map(|column| kafka_field(self.schema, column).columns.start);
         let columns = || self.schema.root().children.iter().zip(&self.field_ids);
+        // This yields the row from which a field is copied. One without a placeholder comes from the row itself.
         let source_of = |field_id: i32| match patch.origins.iter().find(|(id, _)| *id == field_id) {
             None => Some((&self.buffer, patch.row)),
             Some((_, origin)) => {
@@ -120,6 +123,8 @@ impl Output<'_> {
         if let Some(name) = unknown {
             let cause =
                 format!("{name}: the event leaves it unchanged, but the table does not have its previous value");
+            // The raw record and the error replace what was copied into `_kafka`. Both are one definition level below
+            // it.
             for (index, bytes) in [(value, patch.raw), (error, cause.as_bytes())] {
                 let column = &mut self.batch.columns[index];
                 column.pop_row();
@@ -133,6 +138,7 @@ impl Output<'_> {
         self.rows.push(patch.row);
     }
 
+    /// Writes the completed rows if they take at least `limit` bytes.
     async fn write_if_full(&mut self, file: &mut NewFiles<'_>, limit: usize) -> Result<()> {
         if self.batch.bytes() >= limit {
             let order = file.write(std::mem::replace(&mut self.batch, Batch::of(self.schema))).await?;
@@ -159,6 +165,7 @@ impl Writer {
         };
 
         let mut patches = target.patches(events, truncates, is_kept);
+        // These are the buffered rows that the patches read.
         let origins = patches.values().flat_map(|patch| &patch.origins);
         let mut rows: BTreeSet<usize> = patches.values().map(|patch| patch.row).collect();
         rows.extend(origins.filter_map(|(_, origin)| if let Origin::Buffer(row) = origin { Some(*row) } else { None }));
@@ -174,6 +181,7 @@ impl Writer {
             completed: Completed::default(),
         };
 
+        // The other previous rows are in files, of which only the row groups with such a row are read.
         let stored =
             patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, origin)| *origin == Origin::Stored));
         let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
@@ -207,9 +215,12 @@ impl Writer {
                 }
             }
         }
+
+        // The remaining patches need no stored row, or theirs was not found.
         for patch in patches.values() {
             output.complete(patch, None);
         }
+        // The limit 0 writes the rest.
         output.write_if_full(file, 0).await?;
         Ok(output.completed)
     }
@@ -219,6 +230,8 @@ impl Writer {
         let mut found: Vec<_> = target.pending.iter().map(|file| (file.clone(), BTreeMap::new())).collect();
         let mut committed = Vec::new();
         for key in keys {
+            // A key with a flushed event has its last row in a pending file, unless that event is a delete. Only the
+            // other keys are looked up in the table.
             let Some(last) = events_of(&target.upserts.flushed, key).last().map(|event| event.entry) else {
                 committed.push(key);
                 continue;
@@ -233,15 +246,19 @@ impl Writer {
         if !committed.is_empty() {
             let mut index = self.state.index.lock().await;
             let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
+            // This fails if another writer has changed the table.
             self.check(Some(&table))?;
-            let live = table.live_files(0).await?;
+            let no_bounded_column = 0;
+            let live = table.live_files(no_bounded_column).await?;
             index.follow(&live, target).await?;
             for data in &live.data {
                 let mut rows = index.find(&data.file, &committed)?;
+                // `None` says that the row is in a committed file, not in a pending one.
                 rows.retain(|row| !target.upserts.is_truncated(*row, None));
                 if !rows.is_empty() {
                     let deleted = live.deleted_positions(&target.files, data).await?;
                     let is_live = |entry: &Entry| deleted.binary_search(&number_of(*entry)).is_err();
+                    // `planted` is a deliberate bug that only tests turn on.
                     rows.retain(|entry| is_live(entry) || planted("table-copies-deleted-value"));
                     found.push((
                         data.file.clone(),
@@ -269,6 +286,8 @@ impl Target {
             let (last, earlier) = events.split_last()?;
             let row = row_of(last.entry).filter(|row| is_kept[*row])?;
             let own = unchanged.get(&row)?;
+            // The value is in the key's latest earlier row that has no placeholder for it. A delete or a truncate ends
+            // the search. Without such an event in the buffer, the value is in a file.
             let origin = |id: &i32| {
                 let found = earlier.iter().rev().find_map(|event| match row_of(event.entry) {
                     Some(row) if truncates.get(&event.partition()).is_some_and(|end| row < *end) => {

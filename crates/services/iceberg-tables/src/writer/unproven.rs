@@ -44,6 +44,7 @@ pub(crate) struct Unproven {
 }
 
 impl Unproven {
+    /// The state after a `resume`. A change that an operator accepts also admits the events from before it.
     pub(crate) fn accepted(self) -> Unproven {
         if self.is_accepted { self } else { Unproven { is_accepted: true, began_ms: None, ..self } }
     }
@@ -62,6 +63,8 @@ impl Unproven {
     }
 }
 
+/// The change that a header of column ids names, if any. Its names go into a printed command, so they are limited and
+/// have no control characters.
 fn doubt_of(header: &[u8]) -> Option<Doubt> {
     let Header { mut doubt } = debezium::parse_header(header)?;
     for name in [&mut doubt.connector, &mut doubt.table] {
@@ -77,6 +80,7 @@ impl Writer {
     pub(super) fn check_proven(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
         let header = debezium::ids_header(record);
+        // The last header is cached with its doubt, because most events repeat it.
         if target.doubt.0.as_ref() != header {
             target.doubt =
                 (header.map(|header| Bytes::copy_from_slice(header)), header.and_then(|header| doubt_of(header)));
@@ -85,6 +89,8 @@ impl Writer {
         let own_us = doubt.map(|doubt| doubt.time_us);
         let known_us = self.progress.unproven.as_ref().map(|known| known.doubt.time_us);
 
+        // This change is newer than the known one. A table without values accepts it if it was emptied, or if only
+        // earlier events may disagree.
         if let Some(doubt) = doubt.filter(|_| own_us > known_us) {
             let was_emptied = !self.progress.emptied_below.is_empty();
             let is_accepted = target.rows.is_blank && (was_emptied || doubt.is_replacement);

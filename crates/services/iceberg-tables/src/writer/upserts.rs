@@ -1,5 +1,9 @@
 //! Keeps the last row of each key. The writer only notes which keys it has touched. A flush drops the buffered rows that
 //! later ones replace, and a commit turns the keys into position deletes.
+//!
+//! An `Entry` packs a key's hash, a number and the topic's partition. A position delete names a row by its file and its
+//! position there. A "placeholder" stands in a change event for a large value that has not changed, and a "read" is a
+//! connector's new read of its whole source table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -37,6 +41,7 @@ fn row_entry(key: Entry, row: usize) -> Entry {
     with_number(key, (row << 1 | 1) as u32)
 }
 
+/// The entry of a delete that comes before the row `next_row`. Its number is even, and that of a row is odd.
 fn delete_entry(key: Entry, next_row: usize) -> Entry {
     with_number(key, (next_row << 1) as u32)
 }
@@ -116,6 +121,7 @@ impl Upserts {
 
     /// Whether a truncate has removed a row of a committed file, or of the pending one with this index.
     pub(super) fn is_truncated(&self, row: Entry, pending: Option<usize>) -> bool {
+        // `None` is below any index, so a committed file precedes every truncate.
         self.flushed_truncates.get(&partition_of(row)).is_some_and(|files| pending < Some(*files))
     }
 
@@ -130,6 +136,7 @@ impl Upserts {
     }
 
     /// Returns false if the record's row has an error.
+    /// Applies one event to the buffer, and notes its key. A delete or a truncate has no row, and returns true.
     pub(super) fn append(
         &mut self,
         rows: &mut Rows,
@@ -157,6 +164,8 @@ impl Upserts {
             (Event::Plain(value) | Event::Insert(value) | Event::Row(value), Some(key)) => {
                 let is_exact = rows.append(record, &value)?;
                 self.buffered.push(KeyEvent { entry: row_entry(key, row), time_ms });
+                // The flush fills these fields in from the key's previous row. Each is named by the id of its first
+                // column.
                 let fields = rows.data_fields().filter(|field| placeholder.is_last_of(field, &rows.batch.columns));
                 let fields: Vec<i32> = fields.map(|field| first_of_field(rows.schema.root(), field)).collect();
                 if !fields.is_empty() {
@@ -190,16 +199,22 @@ impl Writer {
         let Some(target) = &mut self.target else { return Ok(()) };
         let mut events = take(&mut target.upserts.buffered);
         let truncates = take(&mut target.upserts.buffered_truncates);
+        // Sorting groups the events by key, in the order in which they were read. Between partitions, the timestamps
+        // then decide.
         events.sort_unstable_by_key(|event| event.entry);
         put_in_order(&mut events);
+
         let partitions = batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Partition).columns.start].words();
         let is_truncated = |row: usize| truncates.get(&(partitions[row] as i32)).is_some_and(|end| row < *end);
+        // A row is kept if no truncate follows it in its partition, and if it is the last event of its key.
         let mut is_kept: Vec<bool> = (0..batch.rows).map(|row| !is_truncated(row)).collect();
         for events in by_key(&events) {
             for row in events[..events.len() - 1].iter().filter_map(|event| row_of(event.entry)) {
                 is_kept[row] = false;
             }
         }
+        // A truncate also removes its partition's rows from the files that are pending so far, and from the committed
+        // ones.
         target.upserts.flushed_truncates.extend(truncates.keys().map(|partition| (*partition, target.pending.len())));
 
         let target = self.target.as_ref().expect("it was there before");
@@ -207,6 +222,7 @@ impl Writer {
         // The buffer's rows in the order of the files. Those with placeholders come first.
         let completed = self.write_unchanged(&batch, &events, &truncates, &is_kept, &mut new_files).await?;
         let mut order = completed.order;
+        // Those are written already, so only the others stay marked.
         for row in order.iter() {
             is_kept[*row] = false;
         }
@@ -218,18 +234,24 @@ impl Writer {
         }
         order.extend(new_files.write(batch).await?.into_iter().map(|index| others[index]));
         let files = new_files.finish().await?;
+
+        // `positions` maps each buffered row to its place among the new files' rows, if it was written.
         let mut positions = vec![None; is_kept.len()];
         for (position, row) in order.iter().enumerate() {
             positions[*row] = Some(position);
         }
 
         let target = self.target.as_mut().expect("it was there before");
+        // The flushed events count rows across all pending files, so the new ones start after the earlier files' rows.
         let first = target.pending.iter().map(|file| file.rows as usize).sum();
         target.pending.extend(files);
         for cause in completed.errors {
             target.rows.errors.note(Problem::Record, &cause);
         }
         target.upserts.unchanged.clear();
+
+        // The last event of each key in each partition is kept for the commit. One whose row was not written counts as
+        // a delete.
         for events in by_key(&events) {
             for (index, event) in events.iter().enumerate() {
                 if events[index + 1..].iter().any(|later| later.partition() == event.partition()) {
@@ -282,6 +304,8 @@ impl Target {
         let mut outdated = BTreeSet::new();
         let mut tally = read.map(|read| Tally::new(read, self));
 
+        // First the committed files: `found` has the rows of the touched keys, and `positions` collects all rows to
+        // delete.
         for data in &live.data {
             let mut found = index.find(&data.file, flushed)?;
             let mut positions = self.truncated_rows(&data.file, None).await?;
@@ -298,15 +322,20 @@ impl Target {
             if let Some(log) = log {
                 positions.extend(log.stale_rows(self, &data.file, &deleted, &mut findings).await?);
             }
+            // The new delete file replaces the old one, so it repeats its positions. `planted` is a deliberate bug that
+            // only tests turn on.
             if !planted("table-forgets-earlier-deletes") {
                 positions.extend(&deleted);
             }
             positions.sort_unstable();
 
+            // A live row of a touched key is replaced, unless it is newer than all pending events of that key.
             found.retain(|row| positions.binary_search(&number_of(*row)).is_err());
             outdated.extend(self.newer_rows(data, &found, &mut findings).await?);
             positions.extend(found.iter().filter(|row| !outdated.contains(&hash_of(**row))).map(|row| number_of(*row)));
             positions.sort_unstable();
+            // The tally compares a read's rows with those that they replace. At its end, it finds the rows that the
+            // read lacks.
             if let Some(tally) = &mut tally {
                 tally.add_replaced(&data.file, &found).await?;
                 positions.extend(tally.sweep(&data.file, &positions).await?);
@@ -314,6 +343,7 @@ impl Target {
             }
 
             positions.dedup();
+            // The file has no new deletes.
             if positions.len() == deleted.len() {
                 continue;
             }
@@ -325,6 +355,7 @@ impl Target {
             }
         }
 
+        // Then the pending files. Each key keeps the row of its last event, or none if its committed row is newer.
         let mut replaced = vec![Vec::new(); self.pending.len()];
         for events in by_key(&self.upserts.flushed) {
             let kept = usize::from(!outdated.contains(&events[0].hash()));
@@ -357,7 +388,9 @@ impl Target {
     }
 
     /// The keys of those live `rows` that are newer than their pending events, which are all from other partitions.
+    /// It also notes in `findings` the oldest event that was read after a newer row of its key.
     async fn newer_rows(&self, data: &LiveFile, rows: &[Entry], findings: &mut Findings) -> Result<Vec<Entry>> {
+        // The file's bound on its timestamps mostly shows that no row can be newer, which saves reading it.
         let newest_ms = data.upper_bound.map_or(i64::MAX, |micros| micros / 1000);
         let older_event = |row: Entry, time_ms: i64| {
             let is_older = |event: &&KeyEvent| event.partition() != partition_of(row) && event.time_ms < time_ms;
