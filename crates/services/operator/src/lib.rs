@@ -8,6 +8,9 @@
 //!
 //! Everything runs on one thread, and only while this replica holds the Lease. When it loses the Lease, it drops all work
 //! and all state. Every step can be repeated, so the next holder finishes it.
+//!
+//! A lane is a class of work with its own worker, so that slow work does not delay the rest. A watched deletion is
+//! recorded in the cluster before its object is removed, so that it survives a restart.
 
 mod certificates;
 mod connectors;
@@ -96,7 +99,7 @@ impl Term<'_> {
         self.collections.iter().find(|collection| collection.kind == kind).expect("only watched kinds have resources")
     }
 
-    /// Follows a change of the inventory.
+    /// Wakes the workers after a change of the inventory, and updates `has_unrecorded`.
     fn notify(&self) {
         self.has_unrecorded.set(self.inventory.borrow().has_unrecorded());
         self.changed.notify_waiters();
@@ -114,7 +117,7 @@ impl Operator {
     /// `clusters` are three clients of the same cluster, so that neither Connect nor a move of replicas delays the rest.
     pub fn new(server: ApiServer, settings: Settings, clusters: [Cluster; 3]) -> Result<Operator, String> {
         let mut clusters: Vec<_> = [Lane::Kafka, Lane::Moves, Lane::Connect].into_iter().zip(clusters).collect();
-        // The connections for moves are the least busy.
+        // The lane that records deletions shares the connections for moves, which are the least busy.
         let recorder = clusters[1].1.sibling();
         clusters.push((Lane::Deletions, recorder));
         Ok(Operator { api: Api::new(server)?, settings, clusters, metrics: Arc::default() })
@@ -129,6 +132,7 @@ impl Operator {
     pub async fn run(mut self, stop: Pin<&mut dyn Future<Output = ()>>) {
         let mut lease = Lease::new(&self.api, &self.settings.lease);
         let has_unrecorded = Cell::new(false);
+        // Each round is one term. When `hold` returns, dropping `work` cancels all requests and discards the inventory.
         let terms = async {
             loop {
                 has_unrecorded.set(false);
@@ -151,6 +155,7 @@ impl Operator {
                 }
             }
         };
+        // The term continues during this wait, so that the watched deletions are still recorded.
         let stopped = async {
             stop.await;
             let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
@@ -183,11 +188,13 @@ async fn reconcile(
     let term =
         Term { api, settings, metrics, lease_uid, collections, inventory, changed: Notify::new(), has_unrecorded };
 
+    // The watches call this with each event.
     let report = |kind, event| {
         term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
         metrics.set_ready(term.collections.iter().all(|collection| term.inventory.borrow().is_listed(collection.kind)));
         term.notify();
     };
+    // The boxes give the watches and the workers one type.
     let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
     for collection in &term.collections {
         tasks.push(Box::pin(collection.follow(&report)));

@@ -55,6 +55,7 @@ impl Metrics {
         }
     }
 
+    /// Sets the number of topics that are kept without a resource.
     pub(crate) fn set_orphaned(&self, topics: usize) {
         self.registry.gauge("vltava_operator_orphaned_topics", &[]).set(topics as i64);
     }
@@ -77,6 +78,7 @@ pub(crate) async fn serve(metrics: Arc<Metrics>, listener: Listener) -> Result<S
         .route("/live", get(async || "live\n"))
         .route("/ready", get(async |shared: Shared| readiness(&shared)));
     let bound = Server::bind(ServerConfig { listeners: vec![listener], ..ServerConfig::default() }).await?;
+    // `OpenAccess` admits every caller without authentication.
     Ok(bound.serve(router.with_state(metrics), Arc::new(OpenAccess::default())))
 }
 

@@ -1,4 +1,7 @@
 //! One custom resource, in the compact form in which the operator keeps it.
+//!
+//! Its object is the topic, user or connector that it describes. The crate `manifests` plans the changes, from a
+//! `Document` for each resource.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -44,7 +47,8 @@ pub(crate) struct Resource {
     pub(crate) is_released: bool,
     /// Whether its status shows that it has been applied. A resource that was created again has no status.
     pub(crate) was_applied: bool,
-    /// Of several resources for one topic, the one with the lowest rank manages it.
+    /// Of several resources for one topic, the one with the lowest rank manages it. The parts are whether it is
+    /// unmanaged, whether its status lacks the topic, and its creation time.
     pub(crate) rank: (bool, bool, i64),
     /// Its resource version. In the event of a deletion, that of the deletion.
     pub(crate) version: Option<u64>,
@@ -55,10 +59,12 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
+    /// Derives the fields from the JSON of a resource. It accepts any JSON, so an invalid resource is known too.
     pub(crate) fn new(kind: Kind, resource: &Value) -> Resource {
         let metadata = &resource["metadata"];
         let mode = mode_of(&metadata["annotations"]);
-        let unpaused = mode_of(&json!({ MANAGED: metadata["annotations"][MANAGED] }));
+        // A pause takes precedence in `mode`, and would hide that the resource is also unmanaged.
+        let mode_without_pause = mode_of(&json!({ MANAGED: metadata["annotations"][MANAGED] }));
         let is_unmanaged = mode == Some(Mode::Unmanaged);
         let is_with_strimzi =
             metadata["finalizers"].as_array().is_some_and(|all| all.contains(&json!(STRIMZI_FINALIZER)));
@@ -71,14 +77,17 @@ impl Resource {
         };
 
         let name = text(&metadata["name"]);
-        let bound = resource["status"]["topicName"].as_str().filter(|_| !is_unmanaged);
+        // The status names the topic that the resource has managed so far. An edit of the spec cannot point it at
+        // another.
+        let applied_topic = resource["status"]["topicName"].as_str().filter(|_| !is_unmanaged);
         let object = match kind {
-            Kind::Topic => bound.or(resource["spec"]["topicName"].as_str()).unwrap_or(name),
+            Kind::Topic => applied_topic.or(resource["spec"]["topicName"].as_str()).unwrap_or(name),
             Kind::User | Kind::Connector => name,
         };
         let created = text(&metadata["creationTimestamp"]).parse().map_or(0, jiff::Timestamp::as_second);
 
         let mut kept = without_bookkeeping(kind, resource);
+        // The status is added after the hash, so that the operator's own status updates do not count as changes.
         let mut hasher = DefaultHasher::new();
         (kept.to_string(), state as u8).hash(&mut hasher);
         kept["status"] = resource["status"].clone();
@@ -88,11 +97,13 @@ impl Resource {
             object: object.to_owned(),
             state,
             is_managed: mode == Some(Mode::Managed) && !is_with_strimzi,
-            is_released: mode.is_none() || unpaused != Some(Mode::Managed) || is_with_strimzi,
+            // With an invalid annotation the intent is unknown, so the object stays.
+            is_released: mode.is_none() || mode_without_pause != Some(Mode::Managed) || is_with_strimzi,
+            // The operator sets one of these fields when it has applied a topic, a user or a connector.
             was_applied: ["topicName", "username", "connectorStatus"]
                 .iter()
                 .any(|field| !resource["status"][field].is_null()),
-            rank: (is_unmanaged, bound.is_none(), created),
+            rank: (is_unmanaged, applied_topic.is_none(), created),
             version: version_of(resource),
             inputs: hasher.finish(),
             json: kept.to_string().into(),
@@ -104,7 +115,8 @@ impl Resource {
     }
 }
 
-/// The versions of one kind's resources grow with each change.
+/// The resource version as a number, or `None` if it is not one. The versions of one kind's resources grow with each
+/// change.
 pub(crate) fn version_of(resource: &Value) -> Option<u64> {
     text(&resource["metadata"]["resourceVersion"]).parse().ok()
 }
@@ -124,6 +136,7 @@ pub(crate) fn release_of(id: ObjectId) -> Document {
     document
 }
 
+/// Parses a minimal resource with these annotations. It is a `KafkaUser`, because that kind needs no fields.
 fn empty_document(annotations: &Map<String, Value>) -> Option<Document> {
     let metadata = json!({ "name": "empty", "annotations": annotations });
     let resource =

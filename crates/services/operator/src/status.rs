@@ -54,6 +54,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// Sets a field of the status. A null removes it.
     pub(crate) fn set(&mut self, field: &str, value: impl Into<Value>) {
         self.fields.insert(field.to_owned(), value.into());
     }
@@ -61,11 +62,14 @@ impl Outcome {
     /// The new status of a resource. It equals the old one if the outcome is the same.
     pub(crate) fn status(&self, kind: Kind, resource: &Value, now: jiff::Timestamp) -> Value {
         let old = &resource["status"];
+        // Fields that this outcome does not set keep their values, except `replicasChange`, which describes only a move
+        // in progress.
         let mut status = old.as_object().cloned().unwrap_or_default();
         status.remove("replicasChange");
         status.extend(self.fields.clone());
         status.retain(|_, value| !value.is_null());
 
+        // A condition keeps its `lastTransitionTime` for as long as its type and its status stay the same.
         let mut conditions = self.conditions(kind);
         for condition in &mut conditions {
             let is_same = |other: &&Value| other["type"] == condition["type"] && other["status"] == condition["status"];
@@ -78,6 +82,7 @@ impl Outcome {
         status.into()
     }
 
+    /// The conditions for the verdict, and one `Warning` with all notices. They have no times yet.
     fn conditions(&self, kind: Kind) -> Vec<Value> {
         let plain = |name: &str| json!({ "type": name, "status": "True" });
         let mut conditions = match &self.verdict {
@@ -89,6 +94,7 @@ impl Outcome {
             // read one or the other.
             Verdict::Failed(cause) => vec![explained("Ready", "False", cause), explained("NotReady", "True", cause)],
         };
+        // This puts first the failure's condition that Strimzi uses for this kind.
         if kind != Kind::Topic {
             conditions.reverse();
         }
@@ -100,6 +106,7 @@ impl Outcome {
     }
 }
 
+/// A condition with a reason and a message.
 fn explained(name: &str, status: &str, cause: &Failure) -> Value {
     let message = &cause.message[..cause.message.floor_char_boundary(MAX_MESSAGE_BYTES)];
     json!({ "type": name, "status": status, "reason": cause.reason, "message": message })

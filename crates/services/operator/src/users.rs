@@ -2,6 +2,9 @@
 //!
 //! A Secret is read before the plan, which needs the password. It is written only when the plan has accepted the
 //! resource, and before Kafka changes, so that each password in Kafka is also in a Secret.
+//!
+//! The plan is the list of changes that `manifests` computes for the batch. It accepts a resource if no other owner has
+//! the user and the operator may change it.
 
 use manifests::{Authentication, Password, User};
 use reqwest::Method;
@@ -39,6 +42,7 @@ impl<'a> Secrets<'a> {
         let username = text(&resource["metadata"]["name"]);
         let name = format!("{}{username}", self.settings.secret_prefix);
         let has_secret = matches!(user.authentication, Some(Authentication::Scram | Authentication::Tls));
+        // A user without credentials may have a Secret left to empty, but an invalid name is no error for it.
         let existing = if has_secret || is_object_name(&name) { self.find(&name).await? } else { None };
         if has_secret && existing.is_none() {
             self.check_no_former_secret(resource, &name).await?;
@@ -48,9 +52,13 @@ impl<'a> Secrets<'a> {
         }
 
         let requested = self.requested_password(user).await?;
+        // `stored` stays as it was read, because `ensure_password` changes only a second copy.
         let stored = UserSecret::new(username, &name, existing.clone());
         let is_generated = requested.is_none() && value_of(&stored.secret, "password").is_none();
         let password = UserSecret::new(username, &name, existing.clone()).ensure_password(requested)?;
+        // The plan needs the password's origin to decide whether it may replace the one in Kafka: just generated and so
+        // known to no application, different from the last one written, or from a Secret that belongs to something
+        // else.
         let desired = if is_generated {
             Password::generated(password.clone(), &name)
         } else if stored.had_other_password(&password) {
@@ -64,6 +72,7 @@ impl<'a> Secrets<'a> {
         // A resource that was restored from a backup has lost its status, but not its Secret.
         let has_own_secret = existing.is_some() && !stored.is_foreign;
         let was_applied = has_own_secret || !text(&resource["status"]["secret"]).is_empty();
+        // The plan needs to know that the user has had a password if the cluster has lost its ownership records.
         user.password = Some(if was_applied { desired.of_applied_user() } else { desired });
         Ok(Draft { name, existing, password: Some(password) })
     }
@@ -79,16 +88,19 @@ impl<'a> Secrets<'a> {
         let Draft { name, existing, password } = draft;
         let mut secret = UserSecret::new(text(&resource["metadata"]["name"]), &name, existing.clone());
         match user.authentication {
+            // `read` has chosen the password, so this only stores it.
             Some(Authentication::Scram) => _ = secret.ensure_password(password)?,
             Some(Authentication::Tls) => {
                 let ca = self.clients_ca().await?;
                 outcome.warnings.extend(secret.ensure_certificate(user, ca.as_ref(), crate::now().as_second())?);
             }
+            // The operator writes no credentials for these users, and removes those that it wrote earlier.
             Some(Authentication::TlsExternal) | None => {
                 if let Some(existing) = &existing {
                     secret.remove_credentials(resource);
                     self.update(&name, existing, secret.secret).await?;
                 }
+                // A null removes the field from the status.
                 outcome.set("secret", Value::Null);
                 return Ok(());
             }
@@ -106,6 +118,7 @@ impl<'a> Secrets<'a> {
         Ok(())
     }
 
+    /// Writes `secret` if it differs from `existing`.
     async fn update(&self, name: &str, existing: &Value, mut secret: Value) -> Result<(), Failure> {
         if secret == *existing {
             return Ok(());
@@ -119,13 +132,15 @@ impl<'a> Secrets<'a> {
             secret["metadata"]["ownerReferences"] = owners.clone();
             result = self.api.write(Method::PUT, &self.url(name), &secret).await;
         }
+        // The version stays the same if the write has changed nothing, as can happen after the second attempt.
         if result?["metadata"]["resourceVersion"] != existing["metadata"]["resourceVersion"] {
             info!("updated the Secret {name}");
         }
         Ok(())
     }
 
-    /// If the prefix is wrong, applications still use the Secret that the status names.
+    /// Fails if the status names another Secret than `name`, and that Secret exists. The prefix is then probably wrong,
+    /// and applications still use that Secret.
     async fn check_no_former_secret(&self, resource: &Value, name: &str) -> Result<(), Failure> {
         let former = text(&resource["status"]["secret"]);
         if former == name || !is_object_name(former) || self.find(former).await?.is_none() {
@@ -138,6 +153,7 @@ impl<'a> Secrets<'a> {
         Err(Failure::new("InvalidSecret", message))
     }
 
+    /// The password that `password.valueFrom` refers to, or `None` if the resource has no such reference.
     async fn requested_password(&self, user: &User) -> Result<Option<String>, Failure> {
         let Some(source) = &user.password_from else { return Ok(None) };
         let secret = self.find(&source.name).await?.unwrap_or_default();
@@ -149,6 +165,8 @@ impl<'a> Secrets<'a> {
         password_in(&secret, &source.key)?.ok_or_else(missing).map(Some)
     }
 
+    /// The CA that signs client certificates, read once for each batch. The outer error is a failed request. The inner
+    /// one means that the CA is missing or invalid, which does not fail a user whose certificate is still valid.
     async fn clients_ca(&mut self) -> Result<&Result<ClientsCa, String>, Failure> {
         let ca = match self.ca.take() {
             Some(ca) => ca,

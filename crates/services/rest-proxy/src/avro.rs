@@ -1,5 +1,8 @@
 //! Avro's own JSON encoding, which Confluent's proxy uses: unions are `{"type": value}`, and logical types appear as
 //! their underlying types. The codec in `formats` prefers readable values, so it would take some bytes for digits.
+//!
+//! The scanner reads JSON without building a tree. Its `open` consumes an opening bracket and its `more` a comma or the
+//! closing bracket, and both return whether an item follows. `skip` consumes a value and returns its text.
 
 use std::io::Write;
 
@@ -27,12 +30,14 @@ pub(crate) fn encode(schema: &AvroSchema, text: &str, out: &mut Vec<u8>) -> Done
 
 /// Appends a payload as JSON.
 pub(crate) fn decode(schema: &AvroSchema, payload: &[u8], out: &mut Vec<u8>) -> Done {
+    // As in `encode`, such a payload has no length.
     if let Kind::Bytes = schema.node(schema.root()).kind {
         print_bytes(payload, out);
         return Ok(());
     }
     let mut printer = Printer { schema, reader: Reader::new(payload), limit: out.len() + MAX_OUTPUT_BYTES, out };
     printer.value(schema.root())?;
+    // This fails if bytes are left, which means that the payload has another schema.
     printer.reader.finish()
 }
 
@@ -50,7 +55,7 @@ fn unknown_field(name: &str) -> DataError {
     ))
 }
 
-/// Each character is the byte with its code.
+/// Reads a JSON string as bytes. Each character is the byte with its code.
 fn latin1(input: &mut Scanner<'_>) -> Result<Vec<u8>, DataError> {
     let text = input.string().map_err(syntax)?;
     let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
@@ -60,11 +65,12 @@ fn latin1(input: &mut Scanner<'_>) -> Result<Vec<u8>, DataError> {
 struct Encoder<'a> {
     schema: &'a AvroSchema,
     out: &'a mut Vec<u8>,
+    /// The length of `out` at which the value counts as too large.
     limit: usize,
 }
 
 impl Encoder<'_> {
-    /// The depth of the text limits the recursion.
+    /// Encodes the next JSON value as the type `id`. The depth of the text limits the recursion.
     fn value(&mut self, id: NodeId, input: &mut Scanner<'_>) -> Done {
         if self.out.len() > self.limit {
             return Err(too_large());
@@ -87,11 +93,13 @@ impl Encoder<'_> {
                 let index = enumeration.symbols.iter().position(|symbol| *symbol == given).ok_or_else(mismatch)?;
                 write_long(self.out, index as i64);
             }
+            // The other types need no quotes or brackets. `scalar` also rejects a value of the wrong JSON type.
             _ => scalar(kind, input.skip().map_err(syntax)?, self.out).ok_or_else(mismatch)?,
         }
         Ok(())
     }
 
+    /// Encodes `{"TYPE": value}` or a bare `null` as the index of the branch, and then the value.
     fn union(&mut self, branches: &[NodeId], input: &mut Scanner<'_>) -> Done {
         let labels = || branches.iter().map(|branch| self.schema.node(*branch).label());
         let mismatch = || {
@@ -101,6 +109,7 @@ impl Encoder<'_> {
         let is_wrapped = input.peek() == Some(b'{') && input.open(b'}').map_err(syntax)?;
         let label = match input.peek() {
             _ if is_wrapped => input.name().map_err(syntax)?,
+            // Only `null` starts with this letter.
             Some(b'n') => "null".into(),
             _ => return Err(mismatch()),
         };
@@ -116,6 +125,8 @@ impl Encoder<'_> {
     /// Members are encoded as they come while they are in the schema's order. Avro's own decoder ignores unknown ones,
     /// which stores the default in place of a misspelled field.
     fn record(&mut self, record: &Record, input: &mut Scanner<'_>) -> Done {
+        // `next` is the index of the first field that is not encoded yet. `deferred` has the text of the members that
+        // came out of order.
         let mut next = 0;
         let mut deferred = std::collections::BTreeMap::new();
         let mut more = input.open(b'}').map_err(syntax)?;
@@ -129,6 +140,7 @@ impl Encoder<'_> {
             }
             more = input.more(b'}').map_err(syntax)?;
         }
+        // The remaining fields come from the deferred members, or else from their defaults.
         for field in &record.fields[next..] {
             let encoded = match deferred.remove(field.name.as_str()) {
                 Some(text) => self.value(field.node, &mut scanner(text)),
@@ -136,9 +148,11 @@ impl Encoder<'_> {
             };
             encoded.map_err(|error| error.within(&field.name))?;
         }
+        // A member that is left over names no field, or one that was encoded already.
         deferred.keys().next().map_or(Ok(()), |name| Err(unknown_field(name)))
     }
 
+    /// Encodes an array, or a map if `close` is a brace, as one block of items of the type `inner`.
     fn block(&mut self, inner: NodeId, close: u8, input: &mut Scanner<'_>) -> Done {
         let start = self.out.len();
         let mut count = 0;
@@ -151,34 +165,37 @@ impl Encoder<'_> {
             count += 1;
             more = input.more(close).map_err(syntax)?;
         }
+        // The count precedes the items but is known only now, so it is appended and then rotated to the front.
         if count > 0 {
             let end = self.out.len();
             write_long(self.out, count);
             let length = self.out.len() - end;
             self.out[start..].rotate_right(length);
         }
+        // An empty block ends the array or the map.
         self.out.push(0);
         Ok(())
     }
 }
 
+/// Encodes a null, a boolean or a number. `None` if `text` is not a value of this type.
 fn scalar(kind: &Kind, text: &str, out: &mut Vec<u8>) -> Option<()> {
     // Some encoders write 3 as 3.0.
     let is_zero = |fraction: &str| fraction.bytes().all(|digit| digit == b'0');
     let integer = || text.split_once('.').filter(|(_, fraction)| is_zero(fraction)).map_or(text, |(whole, _)| whole);
-    let named = ["\"NaN\"", "\"Infinity\"", "\"-Infinity\""].contains(&text);
-    let float = if named { text.trim_matches('"') } else { text };
+    // JSON has no numbers for these three, so they are strings. Any other infinite result is a number that is too large
+    // for its type.
+    let is_non_finite_name = ["\"NaN\"", "\"Infinity\"", "\"-Infinity\""].contains(&text);
+    let float = if is_non_finite_name { text.trim_matches('"') } else { text };
     match (kind, text) {
         (Kind::Null, "null") => {}
         (Kind::Boolean, "true" | "false") => out.push(u8::from(text == "true")),
         (Kind::Int, _) => write_long(out, integer().parse::<i32>().ok()?.into()),
         (Kind::Long, _) => write_long(out, integer().parse().ok()?),
-        (Kind::Float, _) => {
-            out.extend(float.parse::<f32>().ok().filter(|number| named || number.is_finite())?.to_le_bytes())
-        }
-        (Kind::Double, _) => {
-            out.extend(float.parse::<f64>().ok().filter(|number| named || number.is_finite())?.to_le_bytes())
-        }
+        (Kind::Float, _) => out
+            .extend(float.parse::<f32>().ok().filter(|number| is_non_finite_name || number.is_finite())?.to_le_bytes()),
+        (Kind::Double, _) => out
+            .extend(float.parse::<f64>().ok().filter(|number| is_non_finite_name || number.is_finite())?.to_le_bytes()),
         _ => return None,
     }
     Some(())
@@ -192,7 +209,7 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// The reader limits the recursion.
+    /// Prints the next value of the payload, which has the type `id`. The reader limits the recursion.
     fn value(&mut self, id: NodeId) -> Done {
         if self.out.len() > self.limit {
             return Err(too_large());
@@ -201,6 +218,7 @@ impl Printer<'_> {
             Kind::Union(branches) => {
                 let branch = self.reader.branch(branches)?;
                 let node = self.schema.node(branch);
+                // A union's null is printed bare, and any other branch as `{"TYPE": value}`.
                 if let Kind::Null = node.kind {
                     return self.value(branch);
                 }
@@ -209,6 +227,7 @@ impl Printer<'_> {
                 self.close(b'}');
             }
             Kind::Record(record) => {
+                // `enter` enforces the limits on the depth and on the number of fields.
                 self.reader.enter(record.fields.len())?;
                 self.out.push(b'{');
                 record.fields.iter().try_for_each(|field| self.member(&field.name, field.node))?;
@@ -231,13 +250,16 @@ impl Printer<'_> {
         Ok(())
     }
 
+    /// Prints `"name":value` and a comma. `close` removes the last comma.
     fn member(&mut self, name: &str, id: NodeId) -> Done {
         write_utf8_string(self.out, name);
         self.out.push(b':');
         self.value(id).map(|()| self.out.push(b','))
     }
 
+    /// Prints an array, or a map if the brackets are braces.
     fn blocks(&mut self, inner: NodeId, [open, close]: [u8; 2]) -> Done {
+        // An array or a map has no fields, so only its depth counts. A block of 0 items ends it.
         self.reader.enter(0)?;
         self.out.push(open);
         while let count @ 1.. = self.reader.block()? {
@@ -262,6 +284,8 @@ impl Printer<'_> {
     }
 }
 
+/// Prints a number with the digits of its own type, so that an `f32` gets none from widening. JSON has no infinities
+/// and no NaN, so those are strings.
 fn print_float(number: impl Into<f64> + std::fmt::Debug + Copy, out: &mut Vec<u8>) {
     match number.into() {
         f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
@@ -272,6 +296,7 @@ fn print_float(number: impl Into<f64> + std::fmt::Debug + Copy, out: &mut Vec<u8
     }
 }
 
+/// Prints bytes as a string in which each character has the code of one byte.
 fn print_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     write_utf8_string(out, &bytes.iter().copied().map(char::from).collect::<String>());
 }

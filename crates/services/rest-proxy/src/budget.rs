@@ -25,6 +25,7 @@ pub(crate) struct Budget {
     writing: AtomicUsize,
     /// All other responses.
     reading: AtomicUsize,
+    /// Records that readers have fetched before their callers take them.
     prefetched: AtomicUsize,
     monitor: Arc<Monitor>,
 }
@@ -59,6 +60,7 @@ impl Budget {
 
     /// The size at which a response that starts now takes no more records. Unsent pages approach a quarter of the budget.
     pub(crate) fn page_bytes(&self) -> usize {
+        // Each page takes half of what is left of that quarter, so the next reader still gets one.
         let free = (self.limit / 4).saturating_sub(self.reading.load(Ordering::Relaxed));
         (free / 2).max(SMALL_BYTES)
     }
@@ -66,6 +68,7 @@ impl Budget {
     /// Fails with 429 unless a large response could start now.
     pub(crate) fn check(&self) -> Result<()> {
         let has_room = self.used() < self.large_limit() && self.held_by_readers() < self.limit / 2;
+        // `at_limit` returns the 429, and raises the condition that names this key.
         if has_room { Ok(()) } else { Err(self.monitor.at_limit("memory.bytes")) }
     }
 
@@ -78,10 +81,12 @@ impl Budget {
         let fits =
             added == 0 || (may_grow && self.prefetched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok());
         let charged = if fits { new } else { 0 };
+        // This returns the difference after a decrease, and the whole old charge if `new` does not fit.
         self.prefetched.fetch_sub(old.saturating_sub(charged), Ordering::Relaxed);
         charged
     }
 
+    /// The three quarters of the budget that requests above `SMALL_BYTES` may fill.
     fn large_limit(&self) -> usize {
         self.limit - self.limit / 4
     }
@@ -108,6 +113,7 @@ impl Charge {
             return Err(Code::TooLarge.with(format_args!("the request needs more than {limit} bytes (memory.bytes)")));
         }
 
+        // `own_kind` is the present value of this charge's counter: the bytes of all readers, or of all writers.
         let fits = |own_kind: usize| match self.is_reader {
             // A reader's own charge does not count against the half, so that a record of any size can be read.
             true => {
@@ -125,6 +131,7 @@ impl Charge {
 
     /// Sets the size whatever the limit is, for memory that is in use already.
     pub(crate) fn set(&mut self, bytes: usize) {
+        // For a smaller size the difference wraps around, and the wrapping addition then subtracts.
         self.counter().fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         self.bytes = bytes;
     }
@@ -151,6 +158,7 @@ impl Drop for Charge {
     }
 }
 
+/// The bytes of a response, which return their charge when they are dropped.
 struct Held {
     bytes: Vec<u8>,
     _charge: Charge,

@@ -28,7 +28,9 @@ pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
     /// Taken before authentication, which can be slow. A request cannot confirm a response that was made after this.
     pub(crate) arrived_at: Instant,
+    /// The authenticated caller, and the identity with which its requests reach the brokers.
     pub(crate) who: Who,
+    /// Whether another proxy has passed the request on.
     pub(crate) is_forwarded: bool,
     /// The route's name in `api.endpoints.*`.
     pub(crate) endpoint: &'static str,
@@ -37,6 +39,7 @@ pub(crate) struct Call {
     pub(crate) parameters: Vec<String>,
     pub(crate) query: Query,
     pub(crate) body: Bytes,
+    /// The body's part of the memory budget.
     pub(crate) charge: Charge,
 }
 
@@ -63,11 +66,13 @@ impl Call {
             .map(str::trim)
     }
 
+    /// The Kafka clients that act for the caller.
     pub(crate) fn clients(&self) -> Result<Arc<Clients>> {
         self.shared.clients(Some(&self.who))
     }
 
-    /// Rejects a body that is declared as something other than JSON. A web page can send other types without asking first.
+    /// Rejects a body that is declared as something other than JSON. A web page can send other types without a CORS
+    /// preflight.
     pub(crate) fn require_json(&self) -> Result<()> {
         let name = self.media_types(header::CONTENT_TYPE).next().unwrap_or(JSON);
         match name.eq_ignore_ascii_case(JSON) || name.eq_ignore_ascii_case(V2) || Format::of_media_type(name).is_some()
@@ -83,16 +88,18 @@ impl Call {
             return Ok(None);
         }
         self.require_json()?;
+        // This pass checks the syntax and the depth before serde sees the text.
         let mut scanner = json::scanner(json::utf8(&self.body)?);
         let text = scanner.skip()?;
         scanner.finish()?;
-        // serde would also take an array for a struct.
+        // Only an object or `null` passes, because serde would also take an array for a struct.
         if !text.starts_with(['{', 'n']) {
             return Err(Code::BadRequest.with("the request body must be a JSON object"));
         }
         json::parse(text)
     }
 
+    /// The body, which is required. The APIs v2 and v3 have different codes for a missing one.
     pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
         let code = if self.endpoint.starts_with("api.v3.") { Code::InvalidPayload } else { Code::Invalid };
         self.optional_json()?.ok_or_else(|| code.with("the request needs a body"))
@@ -120,15 +127,18 @@ impl Call {
     }
 
     /// Whether the caller uses `application/json` instead of the media types of API v2.
+    /// The first JSON or Kafka type in `Accept`, and then in `Content-Type`, decides.
     pub(crate) fn is_plain(&self) -> bool {
         let known = |name: &&str| *name == JSON || name.starts_with("application/vnd.kafka.");
         self.media_types(header::ACCEPT).chain(self.media_types(header::CONTENT_TYPE)).find(known) == Some(JSON)
     }
 
+    /// The media type of the response.
     pub(crate) fn media_type(&self) -> &'static str {
         if self.endpoint.starts_with("api.v3.") || self.is_plain() { JSON } else { V2 }
     }
 
+    /// A JSON response, which counts against the readers' memory budget until it is written.
     pub(crate) fn respond(&self, status: StatusCode, value: &Value) -> Response {
         response(status, self.media_type(), self.shared.budget.reader_charge().hold(value.to_string().into_bytes()))
     }
@@ -149,6 +159,7 @@ pub(crate) fn no_content() -> Result<Response> {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// The error for an endpoint that `api.endpoints.*` disables: 404 for GET, and 405 for the other methods.
 pub(crate) fn blocked(method: &Method) -> crate::error::Error {
     let code = if method == Method::GET { Code::NotFound } else { Code::WrongMethod };
     code.with("the proxy's configuration disables this endpoint")
@@ -163,7 +174,7 @@ pub(crate) fn check_topic(name: &str) -> Result<()> {
     }
 }
 
-/// The name must work as a segment of a URL.
+/// Rejects a name that is too long or does not work as a segment of a URL. `kind` is its noun in the message.
 pub(crate) fn check_name(kind: &str, name: &str) -> Result<()> {
     match matches!(name.trim(), "" | "." | "..") || name.len() > MAX_NAME_BYTES {
         true => Err(Code::Invalid.with(format_args!("the {kind}'s name must have 1 to {MAX_NAME_BYTES} bytes"))),

@@ -34,10 +34,11 @@ pub(crate) enum Acting {
     Delegated,
 }
 
-/// The owner of an instance or a job. It includes the token's groups and `Acting`, so that a caller never gets a client
-/// that has other permissions than its own.
+/// The owner of a consumer instance or a queue's job. It includes the token's groups and `Acting`, so that a caller
+/// never gets a client that has other permissions than its own.
 pub(crate) type Owner = (Principal, BTreeSet<Principal>, Acting);
 
+/// An authenticated caller, and how it reaches the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Who {
     pub(crate) caller: Caller,
@@ -60,6 +61,7 @@ impl Who {
         self.acting != Acting::Delegated || self.caller.may(operation, resource)
     }
 
+    /// Like `may`, but fails with 403.
     pub(crate) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<()> {
         match self.acting {
             Acting::Delegated => self.caller.require(operation, resource).map_err(|error| Code::Forbidden.with(error)),
@@ -67,6 +69,7 @@ impl Who {
         }
     }
 
+    /// As in Kafka, Create on the cluster or on the topic allows its creation.
     pub(crate) fn may_create(&self, topic: &str) -> bool {
         self.may(Operation::Create, Resource::CLUSTER) || self.may(Operation::Create, Resource::topic(topic))
     }
@@ -96,10 +99,12 @@ pub(crate) struct Clients {
     consumer: ConsumerConfig,
     registry: ClientOptions,
     schemas: OnceLock<Result<Arc<Schemas>>>,
+    /// The topics that `require_write` has found to exist, and when.
     known_topics: Mutex<HashMap<String, Instant>>,
 }
 
 impl Clients {
+    /// Creates clients with the password or token of `who`. With `None`, they have the proxy's own credentials.
     fn new(shared: &Shared, who: Option<&Who>) -> Result<Clients> {
         let config = &shared.config;
         let mut admin = AdminConfig::new(config.client.clone());
@@ -113,7 +118,7 @@ impl Clients {
             consumer.client = admin.client.clone();
         }
         Ok(Clients {
-            // The records of several requests share a batch.
+            // The records of several requests share a batch, so one invalid record must not fail the others.
             producer: Producer::isolating_invalid_records(producer)?,
             admin: Admin::new(admin)?.within(ADMIN_TIMEOUT),
             is_broken: AtomicBool::new(false),
@@ -128,10 +133,12 @@ impl Clients {
     pub(crate) fn consumer(&self, who: &Who) -> ConsumerConfig {
         let mut config = self.consumer.clone();
         config.group_id = None;
+        // A consumer with the proxy's credentials must not create topics for a caller that may not.
         config.allow_auto_create_topics &= who.may(Operation::Create, Resource::CLUSTER);
         config
     }
 
+    /// The Schema Registry client with its cache, which is created at its first use.
     pub(crate) fn schemas(&self) -> Result<&Arc<Schemas>> {
         self.schemas.get_or_init(|| Schemas::new(self.registry.clone()).map(Arc::new)).as_ref().map_err(Clone::clone)
     }
@@ -150,6 +157,8 @@ impl Clients {
         {
             return Ok(());
         }
+        // The topic must exist already, so only the error matters. The box keeps this rare, large future out of the
+        // caller's.
         Box::pin(self.admin.describe_topics([topic])).await.into_values().try_for_each(|result| result.map(drop))?;
         let mut known = self.known_topics.lock();
         if known.len() >= MAX_KNOWN_TOPICS {
@@ -167,6 +176,7 @@ pub(crate) struct Callers(Mutex<Cache>);
 #[derive(Default)]
 struct Cache {
     entries: HashMap<Option<HeaderValue>, (Arc<Clients>, Instant)>,
+    /// Whether the task `sweep` is running.
     is_swept: bool,
 }
 
@@ -179,8 +189,10 @@ impl Callers {
 impl Shared {
     /// The clients that act for a caller, or the proxy's own.
     pub(crate) fn clients(self: &Arc<Self>, who: Option<&Who>) -> Result<Arc<Clients>> {
+        // Only a caller that acts as itself has its own clients. The others share the key `None`.
         let who = who.filter(|who| who.acting == Acting::Own);
         let key = match who.map(Who::authorization) {
+            // Such a caller lacks its header only in a forwarded request. It must not fall back to the proxy's clients.
             Some(None) => return Err(Code::Forbidden.with("a forwarded request cannot use the cluster")),
             key => key.flatten().cloned(),
         };
@@ -191,9 +203,11 @@ impl Shared {
             *used_at = now;
             return Ok(clients.clone());
         }
+
         let clients = Arc::new(Clients::new(self, who)?);
         let mut cache = self.callers.0.lock();
         cache.entries.retain(|_, (clients, _)| !clients.is_broken.load(Ordering::Relaxed));
+        // A full cache evicts the clients that have been unused for the longest time.
         if cache.entries.len() >= self.config.max_callers && !cache.entries.contains_key(&key) {
             let oldest = cache.entries.iter().min_by_key(|(_, (_, used_at))| *used_at).map(|(key, _)| key.clone());
             oldest.and_then(|key| cache.entries.remove(&key));
@@ -201,6 +215,7 @@ impl Shared {
         if !std::mem::replace(&mut cache.is_swept, true) {
             tokio::spawn(sweep(Arc::downgrade(self), self.config.caller_timeout));
         }
+        // A concurrent request may have inserted clients meanwhile, and then those stay.
         Ok(cache.entries.entry(key).or_insert((clients, now)).0.clone())
     }
 }
@@ -208,11 +223,13 @@ impl Shared {
 /// Closes unused clients, and ends with the last. A request keeps the clients that it uses.
 async fn sweep(shared: Weak<Shared>, timeout: Duration) {
     loop {
+        // Clients therefore close at most a quarter of the timeout late.
         sleep(timeout / 4).await;
         let Some(shared) = shared.upgrade() else { return };
         let mut cache = shared.callers.0.lock();
         cache.entries.retain(|_, (_, used_at)| used_at.elapsed() < timeout);
         if cache.entries.is_empty() {
+            // This also clears `is_swept`, so the next insertion starts another task.
             *cache = Cache::default();
             return;
         }

@@ -79,6 +79,7 @@ impl ProxyConfig {
     /// listen there.
     pub(crate) fn registry_for(&self, caller: Credentials) -> ClientOptions {
         let mut options = self.registry.clone();
+        // Credentials from the configuration take precedence over the caller's.
         options.credentials = options.credentials.or(match caller {
             _ if !self.has_registry_url => None,
             Credentials::Basic { user, password } => Some(formats::client::Credentials::Basic { user, password }),
@@ -96,8 +97,9 @@ impl ProxyConfig {
     /// The settings of a share group member, from those of a consumer.
     pub(crate) fn share_consumer(consumer: ConsumerConfig, group: &str) -> ShareConsumerConfig {
         let mut config = ShareConsumerConfig::new(consumer.client, group);
+        // The broker then locks no more records than a request wants, instead of whole batches.
         config.acquire_mode = vltava_client::AcquireMode::RecordLimit;
-        // Acknowledgements wait for the fetch in flight.
+        // Acknowledgements wait for the fetch in flight, so a fetch must be short.
         config.fetch_max_wait = consumer.fetch_max_wait.clamp(Duration::from_millis(10), Duration::from_millis(100));
         config.fetch_max_bytes = consumer.fetch_max_bytes;
         config.check_crcs = consumer.check_crcs;
@@ -117,18 +119,22 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
+    /// Whether an allowlist or a blocklist is configured.
     pub(crate) fn has_lists(&self) -> bool {
         !self.allowed.is_empty() || !self.blocked.is_empty()
     }
 
+    /// Whether the API, v2 or v3, of the endpoint with this name is enabled.
     pub(crate) fn has_api_of(&self, name: &str) -> bool {
         if name.starts_with("api.v3.") { self.has_v3 } else { self.has_v2 }
     }
 
+    /// Whether the lists permit an endpoint. The blocklist takes precedence, and an empty allowlist permits all.
     pub(crate) fn lists_allow(&self, name: &str) -> bool {
         let family = family_of(name);
         let is_in = |list: &BTreeSet<String>| list.contains(name) || list.contains(&family);
-        // A list that was written to block reads for Confluent's proxy does not name these endpoints.
+        // A list that was written to block reads for Confluent's proxy does not name these endpoints, so blocking any
+        // way to read blocks them too.
         let is_new_way_to_read =
             matches!(name.strip_prefix("api.v2.consumers."), Some("receive" | "events" | "consume-string"));
         let blocks_reading =
@@ -157,11 +163,14 @@ impl Endpoints {
 /// The pattern that covers an endpoint and its neighbors, such as `api.v3.topics.*`.
 fn family_of(name: &str) -> String {
     match name {
+        // This name has one more part than the others, and its pattern does not follow from it.
         "api.v3.partitions.list.offsets" => "api.v3.partition-offsets.*".to_owned(),
         _ => format!("{}.*", name.rsplit_once('.').map_or(name, |(family, _)| family)),
     }
 }
 
+/// Builds the settings, and returns them with the warnings. Each key leaves `keys.unread` when it is read, so those
+/// that remain are unknown.
 fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigError> {
     let mut keys = Keys { unread: properties.clone(), warnings: Vec::new() };
     if keys.unread.remove("producer.transactional.id").is_some_and(|id| !id.is_empty()) {
@@ -169,6 +178,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
             "`producer.transactional.id` is not supported, so remove it: all requests of a caller share one producer";
         return Err(ConfigError(text.to_owned()));
     }
+    // `KEYS` is the table of the proxy's keys, with their defaults and the keys that need no warning. `HttpSettings`
+    // reads the HTTP keys from `properties`.
     keys.unread.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
     for key in ["client.acks", "producer.acks"] {
         if keys.unread.remove(key).is_some_and(|acks| acks != "-1" && !acks.eq_ignore_ascii_case("all")) {
@@ -176,23 +187,27 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         }
     }
 
+    // These three start with `consumer.`, so they must be taken before that prefix goes to the Kafka consumer.
     let read_timeout = keys.duration("consumer.request.timeout.ms")?;
     let max_read_bytes = keys.number("consumer.request.max.bytes", 1)?;
     let instance_timeout = keys.duration("consumer.instance.timeout.ms")?;
     let memory_bytes = keys.number("memory.bytes", MIN_MEMORY_BYTES)?;
 
+    // These settings apply to all Kafka clients.
     let mut common = Properties::from([("client.id".to_owned(), "rest-proxy".to_owned())]);
     common.extend(keys.text("bootstrap.servers").map(|servers| ("bootstrap.servers".to_owned(), servers)));
     common.extend(keys.unread.remove_entry("client.id"));
     common.extend(keys.with_prefix("client."));
     let client = keys.client("client.", &common, &[], AdminConfig::from_properties)?.client;
 
+    // The producer may buffer as much as the whole memory budget.
     let buffer = memory_bytes.min(i32::MAX as usize).to_string();
     let defaults = [("linger.ms", "1"), ("batch.size", "65536"), ("max.block.ms", "5000"), ("buffer.memory", &buffer)];
     let producer = keys.client("producer.", &common, &defaults, ProducerConfig::from_properties)?;
 
     // A few responses must fit into one reader's part of the budget.
     let fetch_bytes = (memory_bytes / 64).min(1 << 20).to_string();
+    // `group.id` is a placeholder: each consumer gets its own group, or none.
     // A mistyped name in a subscription must not create a topic.
     let defaults =
         [("fetch.max.bytes", fetch_bytes.as_str()), ("group.id", "unused"), ("allow.auto.create.topics", "false")];
@@ -202,6 +217,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
 
     let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
     let mut http = HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?;
+    // If these clients have connection settings of their own, the checks of the login cover them too.
     http.include_client(properties, "producer.", &producer.client);
     http.include_client(properties, "consumer.", &consumer.client);
 
@@ -234,6 +250,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         queue_timeout: keys.duration("queue.idle.timeout.ms")?,
         max_callers: keys.number("callers.max", 1)?,
         caller_timeout: keys.duration("callers.idle.timeout.ms")?,
+        // An empty value disables forwarding, so it must be taken before `text` replaces it with the default.
         peer_group: keys.unread.remove("peer.group.id").or_else(|| keys.text("peer.group.id")).unwrap_or_default(),
         peer_secret: keys.text("peer.secret").map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
         peer_url: keys.peer_url()?,
@@ -250,6 +267,7 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
 }
 
+/// The keys that have not been read yet, and the warnings so far.
 struct Keys {
     unread: Properties,
     warnings: Vec<String>,
@@ -262,11 +280,13 @@ impl Keys {
         value.or_else(|| KEYS.row(name).default_text().map(str::to_owned))
     }
 
+    /// Takes a key and parses its value. `expected` describes a valid value for the error.
     fn value<T: FromStr>(&mut self, name: &str, expected: &str) -> Result<T, ConfigError> {
         let text = self.text(name).unwrap_or_default();
         text.parse().map_err(|_| ConfigError(format!("`{name}` cannot be `{text}`: expected {expected}")))
     }
 
+    /// Takes a number that must be at least `min`. One above 2^40 is lowered to that.
     fn number(&mut self, name: &str, min: usize) -> Result<usize, ConfigError> {
         let number = self.value::<u64>(name, "a number")?.min(1 << 40) as usize;
         if number < min { Err(ConfigError(format!("`{name}` must be at least {min}"))) } else { Ok(number) }
@@ -277,6 +297,7 @@ impl Keys {
     }
 
     fn flag(&mut self, name: &str) -> Result<bool, ConfigError> {
+        // An absent key becomes an empty value, which selects the default.
         self.unread.entry(name.to_owned()).or_default().make_ascii_lowercase();
         self.value(name, "true or false")
     }
@@ -286,6 +307,7 @@ impl Keys {
         text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
     }
 
+    /// Takes all keys with the prefix, and returns them without it.
     fn with_prefix(&mut self, prefix: &str) -> Properties {
         let taken = self.unread.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect()
@@ -306,6 +328,8 @@ impl Keys {
         let (config, warnings) = parse(pairs).map_err(|error| ConfigError(format!("`{prefix}*`: {error}")))?;
         for warning in warnings {
             let KeyWarning::Unknown { key, .. } = &warning else { continue };
+            // A common key may be meant for another kind of client. So it gets one warning, under `client.`, and only
+            // if no client knows it.
             if own.contains_key(key) || (prefix == "client." && !vltava_client::config::is_known_key(key)) {
                 self.warnings.push(format!("`{prefix}*`: {warning}"));
             }
@@ -313,6 +337,7 @@ impl Keys {
         Ok(config)
     }
 
+    /// Takes the keys of the Schema Registry client.
     fn registry(&mut self) -> Result<ClientOptions, ConfigError> {
         let mut pairs = Properties::new();
         pairs.extend(self.text("schema.registry.url").map(|url| ("schema.registry.url".to_owned(), url)));

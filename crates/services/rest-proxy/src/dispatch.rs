@@ -1,4 +1,6 @@
 //! From a request to its handler: the route, the caller, and the body within its limits.
+//!
+//! A peer is another proxy, and an instance is a consumer of API v2.
 
 use std::sync::Arc;
 
@@ -25,6 +27,7 @@ use crate::shared::Shared;
 /// The limit for bodies without records, which are parsed into values.
 const MAX_CONTROL_BYTES: usize = 1 << 20;
 
+/// Serves one request. It also disposes of a body that the handler has not read, and counts the response.
 pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     let arrived_at = Instant::now();
     let (parts, mut body) = request.into_parts();
@@ -35,6 +38,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     let found = ROUTES.iter().find(|route| route.method == parts.method.as_str() && route.matches(path));
     let mut response = match found {
         Some(route) => {
+            // An event stream may report an error as an event, and needs the request's headers for that.
             let stream_headers = route.path.ends_with("/events").then(|| Box::new(parts.headers.clone()));
             // The box is freed before the handler waits, which is most of a request's time.
             let started = Box::pin(start(&shared, route, arrived_at, parts, &mut body)).await;
@@ -50,10 +54,13 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
         None => no_route(path),
     };
 
+    // HTTP requires `Allow` with a 405. It is empty for an endpoint that the configuration disables.
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().entry(header::ALLOW).or_insert(HeaderValue::from_static(""));
     }
 
+    // The body is unread. A client that waits for "100 Continue" will not send it, and one of unknown length or above
+    // twice the limit may not be drained. In those cases the connection cannot be reused.
     if !body.is_end_stream() {
         let max_bytes = 2 * shared.config.http.server.limits.max_body_bytes as u64;
         if awaits_continue || body.size_hint().upper().is_none_or(|bytes| bytes > max_bytes) {
@@ -64,6 +71,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
         }
     }
 
+    // There is one counter for each of 2xx to 5xx.
     shared.monitor.counters.requests[usize::from(response.status().as_u16() / 100).clamp(2, 5) - 2].add(1);
     response
 }
@@ -84,6 +92,7 @@ fn last_of_connection(response: impl IntoResponse) -> Response {
     ([(header::CONNECTION, "close")], response).into_response()
 }
 
+/// Returns 405 if the path has routes for other methods, and otherwise 404.
 fn no_route(path: &str) -> Response {
     let methods: std::collections::BTreeSet<&str> =
         ROUTES.iter().filter(|route| route.matches(path)).map(|route| route.method).collect();
@@ -118,17 +127,20 @@ async fn start(
     }
 
     check_fetch_site(route, &parts)?;
+    // Without authentication, a web page could reach the proxy by DNS rebinding, so its `Host` is checked.
     // With HTTPS, the certificate does not match a name that a page has pointed at this proxy.
     let server = &shared.config.http.server;
     let is_exposed =
         !shared.access.requires_authentication() && server.listeners.iter().any(|listener| !listener.is_https);
-    // Browsers send `Origin` with every method but GET and HEAD. Apps on phones share their other headers.
+    // Browsers send `Origin` with every method but GET and HEAD, so any other request without it is not from a page.
+    // Apps on phones share the browsers' other headers.
     if is_exposed && (parts.method.is_safe() || parts.headers.contains_key(header::ORIGIN)) {
         http_server::check_host_of_page(&parts.headers, server)?;
     }
 
     let forwarded = parts.headers.get(FORWARDED);
     let is_forwarded = forwarded.is_some();
+    // `Held` marks the routes for an instance or a job that one proxy holds.
     // A peer connects with its own certificate, which must never stand in for a caller.
     if is_forwarded && !matches!(route.handler, Handler::Held(_)) {
         return Err(Code::Forbidden.with("only requests for instances and receipts can be forwarded"));
@@ -139,6 +151,7 @@ async fn start(
     };
 
     check_query(route, parts.uri.query().unwrap_or_default())?;
+    // A segment in braces, such as `{topic}`, is a parameter.
     let values = route.path.split('/').zip(parts.uri.path().split('/')).filter(|(segment, _)| segment.starts_with('{'));
     let decoded = values.map(|(_, value)| percent_decode_str(value).decode_utf8().map(String::from));
     let parameters = decoded.collect::<Result<_, _>>().map_err(|_| Code::BadRequest.with("the path is not UTF-8"))?;
@@ -159,6 +172,7 @@ async fn start(
     let max_bytes = shared.config.http.server.limits.max_body_bytes;
     let (handler, max_bytes) = match route.handler {
         Handler::Stream(handler) => {
+            // The handler takes the body, so `respond` cannot drain it, and an error must end the connection.
             let handling = handler(call, std::mem::take(body));
             return Ok(Box::pin(async { Ok(handling.await.unwrap_or_else(last_of_connection)) }));
         }
@@ -183,6 +197,7 @@ fn check_query(route: &Route, query: &str) -> Result<()> {
     if query.is_empty() || !(route.path.starts_with("/queues/") || route.path.ends_with("/events")) {
         return Ok(());
     }
+    // A signature declares each query parameter as `?name:type`.
     let known = route.signature.split(' ').filter_map(|word| Some(word.strip_prefix('?')?.split_once(':')?.0));
     let known = Vec::from_iter(known);
     let names = query.split('&').filter_map(|pair| pair.split('=').next());
@@ -192,28 +207,34 @@ fn check_query(route: &Route, query: &str) -> Result<()> {
     Err(Code::BadRequest.with(format_args!("unknown query parameter `{name:.100}`: this route takes {known}")))
 }
 
-/// An image or a link on another site makes a browser send a GET without `Origin`, and a read moves an instance on.
+/// Rejects a request that a page of another origin has made without CORS. An image or a link on another site makes a
+/// browser send a GET without `Origin`, and a read moves an instance on.
 ///
 /// Browsers send `Sec-Fetch-Site` only to https and localhost. Elsewhere, they show by two headers that a page cannot
 /// remove, and a read must then come from a page of this host.
 fn check_fetch_site(route: &Route, parts: &Parts) -> Result<()> {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let is_foreign = match text("sec-fetch-site") {
+        // `same-site` is another origin too, such as another port or subdomain.
         Some(site) => matches!(site, "cross-site" | "same-site"),
         None if route.name == "api.v2.consumers.consume-FORMAT" => {
             let is_browser = text("user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
                 && parts.headers.contains_key(header::ACCEPT_LANGUAGE);
+            // The host is the third part of `scheme://host/path`.
             let page_host = text("referer").and_then(|url| url.split('/').nth(2));
             is_browser && (page_host.is_none() || page_host != text("host"))
         }
         None => false,
     };
+    // The server applies the CORS rules to a request with `Origin`.
     match is_foreign && !parts.headers.contains_key(header::ORIGIN) {
         true => Err(Code::Forbidden.with("a page of another origin needs CORS; see access.control.allow.origin")),
         false => Ok(()),
     }
 }
 
+/// Authenticates the caller, and decides how it reaches the brokers: with its own password or token, or through the
+/// proxy's credentials if it has a certificate or the proxy is open.
 async fn authenticate(shared: &Shared, parts: &mut Parts) -> Result<Who> {
     let caller = Caller::from_request_parts(parts, &()).await?;
     let acting = match caller.authorization() {
@@ -224,9 +245,11 @@ async fn authenticate(shared: &Shared, parts: &mut Parts) -> Result<Who> {
     Ok(Who::new(caller, acting))
 }
 
-/// The body is charged as it arrives, so a client that only announces a large one holds nothing.
+/// Reads a whole body of at most `max_bytes`. It is charged to the memory budget as it arrives, so a client that only
+/// announces a large one holds nothing.
 async fn read_body(body: &mut Body, max_bytes: usize, charge: &mut Charge) -> Result<Bytes> {
     let too_large = || {
+        // The limit for bodies without records has no key to name.
         let key = if max_bytes == MAX_CONTROL_BYTES { "" } else { " (http.max.request.bytes)" };
         Code::TooLarge.with(format_args!("the request body exceeds {max_bytes} bytes{key}"))
     };
@@ -240,6 +263,7 @@ async fn read_body(body: &mut Body, max_bytes: usize, charge: &mut Charge) -> Re
             return Err(too_large());
         }
         charge.grow(data.len())?;
+        // A body that arrives in one piece needs no copy.
         if bytes.is_empty() && data.len() as u64 == announced {
             return Ok(data);
         }
@@ -253,6 +277,7 @@ pub(crate) async fn next_data(body: &mut Body) -> Result<Option<Bytes>> {
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|error| Code::BadRequest.with(format_args!("cannot read the request body: {error}")))?;
+        // Other frames are trailers, which are ignored.
         if let Ok(data) = frame.into_data() {
             return Ok(Some(data));
         }

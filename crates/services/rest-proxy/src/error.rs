@@ -92,6 +92,7 @@ impl From<vltava_client::ConfigError> for Error {
     }
 }
 
+/// The proxy's code for an error code of Kafka.
 fn of_code(code: ErrorCode) -> Code {
     match code {
         ErrorCode::TopicAuthorizationFailed
@@ -107,6 +108,7 @@ fn of_code(code: ErrorCode) -> Code {
     }
 }
 
+/// The proxy's code for a failed request to a broker.
 fn of_request(error: &RequestError) -> Code {
     match error {
         RequestError::Connect(error) if matches!(error.reason, ConnectFailure::Authentication(_)) => {
@@ -165,11 +167,13 @@ impl From<&SendError> for Error {
     fn from(error: &SendError) -> Error {
         let code = match error {
             SendError::Metadata { error, .. } | SendError::Request { error, .. } => of_request(error),
+            // The producer's buffer is full, so the caller gets 429 and can retry.
             SendError::BufferFull(_) => Code::AtLimit,
             SendError::NoPartition(_) => Code::NoPartition,
             SendError::Closed => Code::Retriable,
             _ => error.code().map_or(Code::Failed, of_code),
         };
+        // With these errors the record may have reached a broker.
         let was_sent = matches!(
             error,
             SendError::TimedOut { .. } | SendError::Request { .. } | SendError::Refused { .. } | SendError::Closed

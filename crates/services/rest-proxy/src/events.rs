@@ -35,24 +35,31 @@ struct Stream {
     call: Call,
     consumer: Consumer,
     printer: Printer,
+    /// Whether the stream follows all partitions, including those that are added later.
     is_whole_topic: bool,
     /// By partition, the offset after the last event.
     next: BTreeMap<i32, i64>,
+    /// The start of the topic's id, which ends each event id.
     tag: String,
+    /// Polled records that are not sent yet.
     records: VecDeque<ConsumerRecord>,
+    /// Charges them to the memory budget, and drops them when the client is too slow.
     prefetch: Prefetch,
     next_tick: Instant,
+    /// Counts the stream against `event.streams.max`.
     _slot: OwnedSemaphorePermit,
 }
 
+/// Starts a stream from the client's last event id, or else from the position in `from`.
 pub(crate) async fn follow(call: Call) -> Result<Response> {
     let topic = call.parameter(0);
     check_topic(topic)?;
-    // The brokers would reject only the fetch, and a browser reconnects for ever unless the status is an error.
+    // The brokers would reject only the fetch, and a browser reconnects for ever unless the status is an error. So the
+    // proxy checks the ACL for every caller.
     call.who.caller.require(Operation::Read, Resource::topic(topic)).map_err(|error| Code::Forbidden.with(error))?;
 
     let format = call.query.get("format").map_or(Ok(Format::Json), Format::parse)?;
-    let only: Option<i32> = call.query.number("partition")?;
+    let only_partition: Option<i32> = call.query.number("partition")?;
     let last_id = call.header(LAST_EVENT_ID).or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
     let (mut next, last_tag) = last_id.map(parse_id).transpose()?.unwrap_or_default();
     let start = match call.query.get("from").unwrap_or("latest") {
@@ -70,17 +77,21 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     let described = describe_topic(&call, &clients.admin, topic).await?;
     let count = described.partitions.len() as i32;
     let tag = tag_of(&described);
+    // The id's offsets belong to a deleted topic with the same name.
     if last_tag.is_some_and(|last| last != tag) {
         next.clear();
     }
 
-    let partitions = Vec::from_iter((0..count).filter(|partition| only.is_none_or(|only| only == *partition)));
+    let partitions = Vec::from_iter(
+        (0..count).filter(|partition| only_partition.is_none_or(|only_partition| only_partition == *partition)),
+    );
     if partitions.is_empty() {
         return Err(Code::NoPartition.with("the topic has no such partition"));
     }
     next.retain(|partition, _| partitions.binary_search(partition).is_ok());
 
     let mut config = clients.consumer(&call.who);
+    // If retention has deleted the next offset, the stream continues at the oldest record.
     config.offset_reset = OffsetReset::Earliest;
     config.allow_auto_create_topics = false;
     config.auto_commit = false;
@@ -89,7 +100,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
         prefetch: Prefetch::new(call.shared.budget.clone(), &mut consumer),
         consumer,
         printer: clients.printer(format)?,
-        is_whole_topic: only.is_none(),
+        is_whole_topic: only_partition.is_none(),
         next,
         tag,
         records: VecDeque::new(),
@@ -99,6 +110,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     };
 
     stream.assign(partitions, start).await?;
+    // The first event has only an id, so a client that reconnects before any record resumes from here.
     let mut first = Vec::new();
     stream.write_id(&mut first);
     first.push(b'\n');
@@ -149,6 +161,7 @@ fn failure_event(error: &Error) -> Vec<u8> {
     event("failure", &json!({"error_code": error.code, "message": &*error.message}))
 }
 
+/// The interval between comments. It stays well below the idle timeout, which would close the connection.
 fn tick(call: &Call) -> Duration {
     TICK.min(call.shared.config.http.server.limits.idle_timeout / 3)
 }
@@ -159,6 +172,7 @@ fn tag_of(topic: &TopicDescription) -> String {
 }
 
 /// Returns the offsets and the topic's tag, which a caller that makes its own id may omit.
+/// An id looks like `0:12,1:7@TAG`.
 fn parse_id(id: &str) -> Result<(BTreeMap<i32, i64>, Option<String>)> {
     let (id, tag) = id.split_once('@').map_or((id, None), |(offsets, tag)| (offsets, Some(tag.to_owned())));
     let entry = |text: &str| {
@@ -185,6 +199,7 @@ impl Stream {
         // The seek below fetches them again.
         self.records.clear();
         let new = partitions.iter().filter(|number| !self.next.contains_key(number));
+        // Only the partitions without an offset need a lookup.
         let new = Vec::from_iter(new.map(|number| (self.partition(*number), start)));
         let admin = self.call.clients()?.admin.clone();
         for (partition, listed) in admin.list_offsets(new, self.call.shared.config.consumer.isolation_level).await {
@@ -198,6 +213,7 @@ impl Stream {
     /// Sends chunks until an error, which becomes the last event.
     async fn run(&mut self, chunks: &mpsc::Sender<Bytes>) {
         while let Ok(permit) = self.wait_for(chunks.reserve()).await {
+            // The client has taken a chunk, so the fetched records are kept longer.
             self.prefetch.renew();
             match self.next_chunk().await {
                 Ok(chunk) if chunk.is_empty() => {}
@@ -215,23 +231,29 @@ impl Stream {
             tokio::select! {
                 biased;
                 result = &mut event => return result,
+                // The next round charges a fetch that has arrived, or drops records that have become too old.
                 true = self.consumer.receive_fetch() => {}
                 () = self.prefetch.expired() => {}
             }
         }
     }
 
+    /// Waits for records or the next tick, and returns the events for them. The chunk is empty if the records were
+    /// dropped meanwhile.
     async fn next_chunk(&mut self) -> Result<Bytes> {
         let mut out = Vec::new();
         while self.records.is_empty() && out.is_empty() {
             if Instant::now() >= self.next_tick {
+                // A retriable failure does not end the stream, because the next tick looks again.
                 self.follow_topic()
                     .await
                     .or_else(|error| if error.is(Code::Retriable) { Ok(()) } else { Err(error) })?;
                 self.next_tick = Instant::now() + tick(&self.call);
+                // A line that starts with a colon is a comment, which clients ignore.
                 out.extend_from_slice(b":\n\n");
             } else {
                 let polled = self.consumer.poll(self.next_tick.saturating_duration_since(Instant::now())).await?;
+                // `detached` copies a record, so that it does not keep the whole fetch response allocated.
                 self.records.extend(polled.into_iter().map(detached));
                 self.prefetch.renew();
                 if self.may_be_recreated() {
@@ -239,6 +261,7 @@ impl Stream {
                 }
             }
 
+            // These offsets were gone before the stream could read them, usually by retention.
             for (partition, offset, count) in self.consumer.take_skipped() {
                 out.extend(event(
                     "skipped",
@@ -247,12 +270,14 @@ impl Stream {
             }
         }
 
-        // A chunk is charged whatever the limit is, so slow clients must not all get one.
+        // A chunk is charged whatever the limit is, so slow clients must not all get one. The stream waits until the
+        // memory budget has room.
         let has_records = !self.records.is_empty();
         while has_records && self.call.shared.budget.check().is_err() {
             self.wait_for(tokio::time::sleep(BUDGET_RETRY_PAUSE)).await;
         }
 
+        // A stream outlives its request's checks, and the token may have expired or the ACL may be gone.
         self.call.who.verify_again(&self.call.shared).await?;
         self.call.who.require(Operation::Read, Resource::topic(self.call.parameter(0)))?;
 
@@ -260,6 +285,7 @@ impl Stream {
             self.write_data(&record, &mut out).await?;
             self.next.insert(record.partition.partition, record.offset + 1);
             let is_last = self.records.is_empty() || out.len() >= CHUNK_BYTES;
+            // An id lists every partition, so with many of them it would outweigh the records.
             if is_last || self.next.len() <= MAX_PARTITIONS_PER_EVENT {
                 self.write_id(&mut out);
             }
@@ -272,6 +298,7 @@ impl Stream {
         Ok(self.call.shared.budget.reader_charge().hold(out))
     }
 
+    /// Writes the `data` line of a record. One that cannot be decoded becomes an event `undecodable`, in base64.
     async fn write_data(&mut self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
         let start = out.len();
         out.extend_from_slice(b"data: ");
@@ -284,10 +311,12 @@ impl Stream {
             }
             Err(error) => return Err(error),
         }
+        // The printer leaves the object open.
         out.extend_from_slice(b"}\n");
         Ok(())
     }
 
+    /// Writes the line `id: PARTITION:OFFSET,...@TAG`.
     fn write_id(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"id: ");
         for (partition, offset) in &self.next {
@@ -302,8 +331,9 @@ impl Stream {
         out.push(b'\n');
     }
 
-    /// The consumer moves to the start of a recreated topic by itself. Its records must not get the old topic's tag,
-    /// because they would be delivered again when the tag changes.
+    /// Whether a polled record may be from a recreated topic: it is before the expected offset, or that offset is 0 and
+    /// so shows nothing. The consumer moves to the start of such a topic by itself. Its records must not get the old
+    /// topic's tag, because they would be delivered again when the tag changes.
     fn may_be_recreated(&self) -> bool {
         self.records.iter().any(|record| {
             self.next.get(&record.partition.partition).is_none_or(|next| *next == 0 || record.offset < *next)

@@ -15,6 +15,7 @@ use crate::schemas::{Schemas, registry_failure};
 
 /// The nesting of stored JSON, which other producers may have written.
 const MAX_STORED_DEPTH: usize = 1000;
+/// Decodes with or without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -104,7 +105,7 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    /// Leaves `out` unchanged after an error.
+    /// Appends a record without its closing brace. Leaves `out` unchanged after an error.
     pub(crate) async fn print(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
         let start = out.len();
         let printed = self.print_members(record, out).await;
@@ -140,12 +141,15 @@ impl Printer {
                 (None, _) => out.extend_from_slice(b"null"),
                 (Some(bytes), None) => print_plain(self.format, bytes, out)?,
                 (Some(bytes), Some(schemas)) => {
+                    // A serializer can put the schema's id into a record header instead of the start of the payload.
+                    // The last such header counts.
                     let header = record
                         .headers
                         .iter()
                         .rfind(|found| found.key == header)
                         .and_then(|found| found.value.as_deref());
                     let printed = print_with_schema(schemas, bytes, header, out).await;
+                    // A registry that is down or denies access is not the record's fault, and has its own code.
                     printed.map_err(|error| registry_failure(&error).unwrap_or(Code::Undecodable).with(error))?;
                 }
             }
@@ -166,6 +170,7 @@ impl Printer {
     }
 }
 
+/// Prints a key or a value in a format that needs no registry.
 fn print_plain(format: Format, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
     let text = || str::from_utf8(bytes).map_err(|error| Code::Undecodable.with(error));
     match format {
@@ -173,6 +178,7 @@ fn print_plain(format: Format, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
         Format::String => write_utf8_string(out, text()?),
         Format::Json | Format::Schema(_) => {
             let text = text()?;
+            // The stored text is checked to be one JSON value, because it is copied into the response.
             let value = json::with_lone_surrogates(text, |syntax| {
                 let mut scanner = Scanner::new(text, syntax, MAX_STORED_DEPTH);
                 let value = scanner.skip().and_then(|value| scanner.finish().map(|()| value));
@@ -184,20 +190,25 @@ fn print_plain(format: Format, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
+/// Prints a key or a value with the schema that it, or else the record's `header`, names by id.
 async fn print_with_schema(
     schemas: &Schemas,
     bytes: &[u8],
     header: Option<&[u8]>,
     out: &mut Vec<u8>,
 ) -> Result<(), formats::Error> {
+    // Only an unknown schema needs the registry. The box keeps that large future out of the usual path.
     let payload = match schemas.decoder.open_cached(bytes, header)? {
         Lookup::Ready(payload) => payload,
         Lookup::Missing(_) => Box::pin(schemas.decoder.open(bytes, header)).await?,
     };
+    // Avro and Protobuf have their own printers, which give the JSON of Confluent's proxy. Only Protobuf has a
+    // `message`.
     let decoded = match (payload.codec.schema(), payload.codec.message()) {
         (Schema::Avro(schema), _) => crate::avro::decode(&schema, payload.bytes, out),
         (_, Some(message)) => {
-            // This codec limits the nesting, also through `Any`, and the size before a message is built.
+            // This pass only checks the payload, and its output is discarded. The codec limits the nesting, also
+            // through `Any`, and the size to 4 MiB before a message is built.
             payload.codec.decode_json_within(payload.bytes, 4 << 20, &mut Vec::new())?;
             crate::protobuf::decode(message, payload.bytes, out)
         }

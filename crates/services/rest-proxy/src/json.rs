@@ -25,6 +25,7 @@ pub(crate) fn with_lone_surrogates<T>(text: &str, parse: impl Fn(Syntax) -> Resu
     })
 }
 
+/// The text of a body, without a byte order mark.
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
     let text = str::from_utf8(bytes).map_err(|error| Code::BadRequest.with(format_args!("invalid JSON: {error}")))?;
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
@@ -33,15 +34,20 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
 /// Appends valid JSON text without spaces. Strings get the escapes that Confluent's proxy writes, so that a key has
 /// the same bytes and partition with both.
 pub(crate) fn compact(text: &str, out: &mut Vec<u8>) -> Result<()> {
+    // Only white space, an escape, or a four-byte character, which starts at 0xF0, can make the output differ from the
+    // text.
     let is_special = |byte: &u8| (*byte <= b' ') | (*byte == b'\\') | (*byte >= 0xF0);
     let mut rest = text;
     // A fold has no early exit, so the compiler checks many bytes at once.
     if text.as_bytes().iter().fold(false, |found, byte| found | is_special(byte)) {
+        // White space is dropped between the strings, and each string is decoded and written again.
         while let Some(quote) = memchr::memchr(b'"', rest.as_bytes()) {
             out.extend(rest[..quote].bytes().filter(|byte| *byte > b' '));
             let mut string = scanner(&rest[quote..]);
             match string.string() {
                 Ok(content) => write_string(out, &content),
+                // The string has half of a surrogate pair, and is copied as it is. A string needs no depth, hence the
+                // 0.
                 Err(_) => {
                     string = Scanner::new(&rest[quote..], Syntax::Lenient, 0);
                     out.extend_from_slice(string.skip()?.as_bytes());
@@ -70,6 +76,7 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
     serde_json::from_str(text).map_err(invalid)
 }
 
+/// An unknown or missing field gets 422, and any other error 400.
 #[cold]
 fn invalid(error: serde_json::Error) -> Error {
     let text = error.to_string();
@@ -87,9 +94,11 @@ impl<'de, T: FromStr> Deserialize<'de> for Loose<T> {
         let raw = <&serde_json::value::RawValue>::deserialize(deserializer)?.get();
         let parsed = match raw.as_bytes().first() {
             Some(b'"') => scanner(raw).string().ok().and_then(|text| text.parse().ok()),
+            // An array, an object or `null` is no scalar.
             Some(b'[' | b'{' | b'n') => None,
             _ => raw.parse().ok(),
         };
+        // The message shows the type's name without its module path.
         let expected = std::any::type_name::<T>().rsplit(':').next().unwrap_or_default();
         parsed.map(Loose).ok_or_else(|| D::Error::custom(format_args!("expected a value of the type {expected}")))
     }

@@ -84,6 +84,7 @@ impl Proxy {
         let shared = Arc::new(Shared::new(config, bound.listeners(), access.clone()));
         let served = shared.clone();
         let router = Router::new().fallback(move |request: Request| dispatch::respond(served.clone(), request));
+        // Dropping the guard cancels `ended`, which aborts all tasks.
         Ok(Proxy { server: bound.serve(router, access), _ends_tasks: shared.ended.clone().drop_guard(), shared })
     }
 
@@ -101,9 +102,11 @@ impl Proxy {
     pub async fn stop(self) {
         self.shared.stopping.cancel();
         self.server.stop().await;
+        // `wait` returns only for a closed tracker.
         self.shared.tasks.close();
         // After the timeout, the groups notice the missing members by themselves.
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.shared.tasks.wait()).await;
+        // The reporter may still have denied changes to send to the cluster's history.
         if let Some(reporter) = self.shared.reporter.get() {
             reporter.flush().await;
         }

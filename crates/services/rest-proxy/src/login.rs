@@ -2,6 +2,9 @@
 //!
 //! Such a consumer outlives the request that created it, and belongs to the caller rather than to one token. So each
 //! request passes its credentials on. If they expire between two requests, the consumer keeps its state and waits.
+//!
+//! An instance is a consumer of API v2, and a queue's member is a share consumer. `Acting::Own` marks a caller whose
+//! own credentials reach the brokers.
 
 use http_server::{Caller, Credentials};
 use parking_lot::Mutex;
@@ -16,6 +19,7 @@ use crate::shared::Shared;
 pub(crate) struct Login(Option<Own>);
 
 struct Own {
+    /// Shared with the Kafka client, which uses its latest value whenever it authenticates.
     secret: Secret,
     is_token: bool,
     /// The request whose credentials `secret` has, and when they expire.
@@ -28,6 +32,7 @@ impl Own {
         // The lock keeps this from overwriting the token of another request.
         let _source = self.source.lock();
         if self.secret.rejection().is_some() {
+            // Renewing the secret with itself clears the rejection.
             self.secret.renew_token(&self.secret);
         }
     }
@@ -41,6 +46,8 @@ struct Presented {
 }
 
 impl Presented {
+    /// The credentials of a request, or `None` unless they reach the brokers. Those without a known end expire at
+    /// `i64::MAX`.
     fn of(who: &Who) -> Option<Presented> {
         match (who.acting, who.caller.credentials()) {
             (Acting::Own, Credentials::Basic { password, .. }) => {
@@ -63,6 +70,7 @@ impl Login {
     /// Gives the settings of a caller's client a secret of their own, which later requests renew.
     pub(crate) fn new(client: &mut ClientConfig, who: &Who) -> Login {
         Login(Presented::of(who).map(|presented| {
+            // With this mark, the client keeps its state after a rejection, and waits for a renewal.
             let secret = Secret::from(presented.text).awaiting_renewal();
             let setting = if presented.is_token { &mut client.sasl_token } else { &mut client.sasl_password };
             *setting = Some(secret.clone());
@@ -78,16 +86,21 @@ impl Login {
     /// no longer valid and the request has the other kind, because a client cannot change its mechanism.
     pub(crate) async fn renew(&self, shared: &Shared, who: &Who) -> Result<()> {
         let (Some(own), Some(presented)) = (&self.0, Presented::of(who)) else { return Ok(()) };
+        // `planted` is a deliberate bug that only tests turn on.
         if types::canary::planted("proxy-keeps-first-token") {
             return Ok(());
         }
 
         let (current, expires_at_ms) = own.source.lock().clone();
         let is_same_kind = presented.is_token == own.is_token;
+        // The request's credentials are of no use, or end earlier. They matter only if the present ones are no longer
+        // valid.
         if !is_same_kind || presented.expires_at_ms < expires_at_ms {
             match shared.access.authenticate(current.credentials()).await {
+                // The present ones are invalid, so those of the request replace them below.
                 Err(error) if error.code == 401 && is_same_kind => {}
                 Err(error) if error.code == 401 => return Err(Code::Unauthenticated.with(error)),
+                // The present ones are valid, or cannot be checked now, so they stay.
                 Ok(_) | Err(_) => {
                     own.retry();
                     return Ok(());

@@ -16,6 +16,7 @@ use crate::error::{Code, Error, Result};
 pub(crate) fn only<K, V>(results: Each<K, V>) -> Result<V> {
     let result = results.into_values().next().ok_or_else(|| Code::Retriable.with("the cluster returned no result"))?;
     result.map_err(|cause| match Error::from(cause) {
+        // The code 40403 is named after its meaning in the consumer routes.
         error if error.is(Code::NoTopic) => Code::NoInstance.with("the topic or partition does not exist"),
         error => error,
     })
@@ -51,6 +52,7 @@ pub(crate) async fn describe_configs(
 
 /// The earliest and the latest offset.
 pub(crate) async fn offsets(call: &Call, admin: &Admin, topic: &str, partition: i32) -> Result<[Option<i64>; 2]> {
+    // This only checks that the partition exists, and that the caller may see it.
     find_partition(describe_topic(call, admin, topic).await?, partition, Code::NoPartition)?;
     let list = async |spec| {
         let wanted = [(TopicPartition::new(topic, partition), spec)];
@@ -59,6 +61,7 @@ pub(crate) async fn offsets(call: &Call, admin: &Admin, topic: &str, partition: 
     Ok([list(OffsetSpec::Earliest).await?, list(OffsetSpec::Latest).await?])
 }
 
+/// Takes one partition of a topic. `missing` is the code if it does not exist, which differs between the routes.
 pub(crate) fn find_partition(topic: TopicDescription, id: i32, missing: Code) -> Result<PartitionDescription> {
     let found = topic.partitions.into_iter().find(|partition| partition.partition == id);
     found.ok_or_else(|| missing.with(format_args!("the topic {} has no partition {id}", topic.name)))
@@ -71,7 +74,8 @@ fn partition_json(partition: &PartitionDescription) -> Value {
 }
 
 pub(crate) async fn brokers(call: Call) -> Result<Response> {
-    let cluster = call.clients()?.admin.describe_cluster(false).await?;
+    let with_fenced = false;
+    let cluster = call.clients()?.admin.describe_cluster(with_fenced).await?;
     call.ok(&json!({"brokers": Vec::from_iter(cluster.nodes.iter().map(|node| node.node.id))}))
 }
 

@@ -1,4 +1,6 @@
 //! The proxy's counters and conditions. A condition lasts while its cause recurs.
+//!
+//! A condition is a problem that the proxy shows in its metrics and reports to a broker, where operators see it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -50,7 +52,9 @@ pub(crate) struct Monitor {
     /// By key, with the time of the last occurrence. It is `Some` while the task runs that reports them.
     seen: Mutex<Option<BTreeMap<&'static str, (Condition, Instant)>>>,
     client: ClientConfig,
+    /// Under which name the broker files the conditions: the group of the proxies.
     owner: Owner,
+    /// Cancelled when the proxy is dropped.
     ended: CancellationToken,
 }
 
@@ -78,6 +82,7 @@ impl Monitor {
         self.note(action, PROXY_FAILING.because(cause).key(action));
     }
 
+    /// Raises or prolongs the condition with this key, and starts the reporting task unless it is running.
     fn note(self: &Arc<Self>, key: &'static str, condition: Condition) {
         let mut seen = self.seen.lock();
         if seen.is_none() {
@@ -93,12 +98,15 @@ impl Monitor {
                 Ok(admin) => {
                     health::conditions::keep_reported(admin, self.conditions.clone(), self.owner.clone()).await
                 }
+                // Without a client nothing is reported, but `updating` must continue for the metrics.
                 Err(_) => std::future::pending().await,
             }
         };
+        // `set` raises the given conditions, and clears the others.
         let raiser = self.conditions.raiser();
         let updating = async {
             loop {
+                // The block releases the lock before the sleep.
                 {
                     let mut seen = self.seen.lock();
                     let all = seen.iter().flat_map(BTreeMap::values);
@@ -114,6 +122,7 @@ impl Monitor {
                 sleep(TICK).await;
             }
         };
+        // `reporting` never returns, so it ends with `updating`.
         tokio::select! {
             () = reporting => {}
             () = updating => {}

@@ -138,6 +138,7 @@ const BODIES: &[(&str, &str)] = &[
 const ACL_FILTER: &str = "?resource_type:string ?resource_name:string ?pattern_type:string ?principal:string \
                           ?host:string ?operation:string ?permission:string";
 
+/// Builds the document. The routes that only other proxies call are left out.
 pub(crate) fn describe(routes: &[Route]) -> Value {
     let mut schemas = Schemas::default();
     let mut paths = json!({});
@@ -148,6 +149,7 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
         "openapi": "3.1.0",
         "info": {"title": "Vltava REST proxy", "version": env!("CARGO_PKG_VERSION")},
         "paths": paths,
+        // The empty entry makes authentication optional.
         "security": [{}, {"password": []}, {"token": []}],
         "components": {
             "schemas": schemas.0,
@@ -159,6 +161,8 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     })
 }
 
+/// Describes one route from its signature, which reads `?parameter:type ... Body -> status Body, ...`. `Body?` is an
+/// optional request body.
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let signature = route.signature.replace("?AclFilter", ACL_FILTER);
     let (input, output) = signature.split_once("->").unwrap_or_default();
@@ -173,7 +177,8 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         if let Some((name, kind)) = word.strip_prefix('?').and_then(|parameter| parameter.split_once(':')) {
             parameters.push(json!({"name": name, "in": "query", "schema": schemas.of(kind)}));
         } else {
-            let content = content(route, word.trim_end_matches('?'), true, schemas);
+            let is_request = true;
+            let content = content(route, word.trim_end_matches('?'), is_request, schemas);
             operation["requestBody"] = json!({"required": !word.ends_with('?'), "content": content});
         }
     }
@@ -183,9 +188,11 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         let (status, kind) = response.trim().split_once(' ').unwrap_or((response.trim(), ""));
         operation["responses"][status]["description"] = "Success.".into();
         if !kind.is_empty() {
-            operation["responses"][status]["content"] = content(route, kind, false, schemas);
+            let is_request = false;
+            operation["responses"][status]["content"] = content(route, kind, is_request, schemas);
         }
     }
+    // Only an instance's read returns these records, and it has the cursor header.
     if output.contains("[ConsumedRecord]") {
         let description = "The value of `cursor` for the next read or commit. Only it confirms this response exactly.";
         operation["responses"]["200"]["headers"]["Vltava-Cursor"] =
@@ -200,12 +207,14 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let description = "An error. The first three digits of its code are the status.";
     operation["responses"]["default"] =
         json!({"description": description, "content": {JSON: {"schema": error}, V2: {"schema": error}}});
+    // An empty list means that the route needs no authentication.
     if let Handler::Public(_) = route.handler {
         operation["security"] = json!([]);
     }
     operation
 }
 
+/// The media types of a request's or a response's body of the type `kind`, each with its schema.
 fn content(route: &Route, kind: &str, is_request: bool, schemas: &mut Schemas) -> Value {
     let mut media_types = match kind {
         "events" => return json!({"text/event-stream": {"schema": {"type": "string"}}}),
@@ -216,6 +225,8 @@ fn content(route: &Route, kind: &str, is_request: bool, schemas: &mut Schemas) -
     if has_records {
         media_types.extend(Format::V2.map(Format::media_type));
     }
+    // The generic type of API v2 does not say which format records have, so a produce request cannot use it. Queues are
+    // not part of Confluent's API.
     if route.name.starts_with("api.v2.") && !route.path.starts_with("/queues") && !(has_records && is_request) {
         media_types.push(V2);
     }
@@ -227,7 +238,9 @@ fn content(route: &Route, kind: &str, is_request: bool, schemas: &mut Schemas) -
 struct Schemas(Map<String, Value>);
 
 impl Schemas {
+    /// The JSON Schema of a type. A body is added to the components at its first use, and returned as a reference.
     fn of(&mut self, kind: &str) -> Value {
+        // This is the `T` of `[T]` or `{T}`.
         let inner = kind.get(1..kind.len() - 1).unwrap_or_default();
         match kind {
             "any" => json!({}),
@@ -253,21 +266,24 @@ impl Schemas {
         }
     }
 
+    /// Adds the members of a body to the schema `object`.
     fn add_members(&mut self, body: &str, object: &mut Value) {
         let list = || Some(format!("kind:string metadata:Metadata data:[{}]", body.strip_suffix("List")?));
         let members =
             BODIES.iter().find(|(name, _)| *name == body).map(|(_, members)| members.to_string()).or_else(list);
         for member in members.expect("every route names known bodies").split_whitespace() {
+            // A word without a type is `..Body`.
             let Some((name, kind)) = member.split_once(':') else {
                 self.add_members(member.trim_start_matches('.'), object);
                 continue;
             };
-            let plain = name.trim_end_matches(['?', '~']);
+            // Both suffixes allow null, but only `?` allows the member to be absent.
+            let bare_name = name.trim_end_matches(['?', '~']);
             let schema = self.of(kind);
-            object["properties"][plain] =
-                if plain == name { schema } else { json!({"anyOf": [schema, {"type": "null"}]}) };
+            object["properties"][bare_name] =
+                if bare_name == name { schema } else { json!({"anyOf": [schema, {"type": "null"}]}) };
             if let Some(required) = object["required"].as_array_mut().filter(|_| !name.ends_with('?')) {
-                required.push(plain.into());
+                required.push(bare_name.into());
             }
         }
     }

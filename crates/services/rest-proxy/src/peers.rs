@@ -4,6 +4,9 @@
 //! coordinator reports client ids during a rebalance too. Anyone with Read on that group can join it, so URLs and
 //! forwarded requests are signed with `peer.secret`. A consumer needs its caller's newest credentials, so a forwarded
 //! request has them, encrypted with a key that is derived from that secret.
+//!
+//! An instance is a consumer of API v2, and a job is a locked record of a queue. `Acting` says whose credentials reach
+//! the brokers: the proxy's on an open proxy, the caller's own, or the proxy's for a caller with a certificate.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -38,6 +41,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a signed request is valid. It also covers the difference between the machines' clocks.
 const SIGNATURE_LIFETIME_MS: u64 = 300_000;
+/// A forwarded request names its `Acting` by the index in this list.
 const ACTING: [Acting; 3] = [Acting::Open, Acting::Own, Acting::Delegated];
 
 #[derive(Clone, Debug)]
@@ -47,8 +51,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The URL parser takes a backslash for a slash and resolves `..`. Either would let a caller's names choose another
-    /// route of the peer.
+    /// The URL of a route at this peer. The URL parser takes a backslash for a slash and resolves `..`. Either would
+    /// let a caller's names choose another route of the peer.
     fn url_of(&self, path_and_query: &str) -> Result<reqwest::Url> {
         let path = path_and_query.split('?').next().unwrap_or_default();
         if path.split('/').any(|segment| matches!(&*percent_decode_str(segment).decode_utf8_lossy(), "." | "..")) {
@@ -73,12 +77,14 @@ pub(crate) struct Peers {
 
 /// The proxy leaves its group when the last clone is dropped.
 pub(crate) struct Membership {
+    /// Set when the first wait for the coordinator to list this proxy has ended.
     visible: OnceCell<()>,
     _leaves: DropGuard,
 }
 
 impl Peers {
     pub(crate) fn new(url: String, config: &ProxyConfig) -> Peers {
+        // A proxy without authentication has no identities to protect, so without a secret it signs with an empty key.
         let open = || (!config.requires_authentication()).then(|| hmac::Key::new(hmac::HMAC_SHA256, b""));
         Peers {
             id: Random::system().next_u64(),
@@ -95,23 +101,27 @@ impl Peers {
     }
 
     /// Appends a signature of `context` and `text` to `text`.
+    /// The context is not sent, and makes the signature useless for another purpose. `None` if forwarding is disabled.
     fn sign(&self, context: &str, text: &str) -> Option<String> {
         let tag = hmac::sign(self.key.as_ref()?, format!("{context}\n{text}").as_bytes());
         Some(format!("{text} {}", URL_SAFE_NO_PAD.encode(tag)))
     }
 
+    /// Returns the text of a result of `sign`, or `None` if its signature is wrong for this context.
     fn verify<'a>(&self, context: &str, signed: &'a str) -> Option<&'a str> {
         let (text, tag) = signed.rsplit_once(' ')?;
         let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
         hmac::verify(self.key.as_ref()?, format!("{context}\n{text}").as_bytes(), &tag).ok().map(|()| text)
     }
 
+    /// The cipher for callers' credentials. Its key is the HMAC of a fixed label, so it differs from the signing key.
     fn cipher(&self) -> Option<aead::LessSafeKey> {
         let key = hmac::sign(self.key.as_ref()?, b"credentials");
         aead::UnboundKey::new(&aead::AES_256_GCM, key.as_ref()).ok().map(aead::LessSafeKey::new)
     }
 
     /// Encrypts an `Authorization` header.
+    /// The result is the base64 of a random nonce and the ciphertext.
     fn seal(&self, authorization: &HeaderValue) -> Option<String> {
         let nonce = runtime::random_bytes::<{ aead::NONCE_LEN }>();
         let mut sealed = authorization.as_bytes().to_vec();
@@ -121,6 +131,7 @@ impl Peers {
         Some(URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
     }
 
+    /// Reverses `seal`. `None` if the text was not encrypted with this secret.
     fn unseal(&self, text: &str) -> Option<HeaderValue> {
         let mut bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut::<{ aead::NONCE_LEN }>()?;
@@ -131,8 +142,10 @@ impl Peers {
         Some(authorization)
     }
 
+    /// Reads a group member's client id, which is `ID URL SIGNATURE`. `None` if it is not that of a trusted proxy.
     fn parse_member(&self, client_id: &str) -> Option<Peer> {
         let (id, url) = self.verify("member", client_id)?.split_once(' ')?;
+        // These characters would make part of the host a path, a query or a user name.
         let listener =
             Listener::parse(url).ok().filter(|listener| !listener.host.contains(['/', '?', '#', '@', '\\']))?;
         Some(Peer { id: u64::from_str_radix(id, 16).ok()?, url: listener.url().into() })
@@ -141,6 +154,7 @@ impl Peers {
 
 impl Shared {
     /// Joins the group, and waits until other proxies can find this one.
+    /// The proxy stays in the group while a result is held. `None` if forwarding is disabled.
     pub(crate) async fn join_peers(self: &Arc<Self>) -> Option<Arc<Membership>> {
         let client_id = self.peers.sign("member", &format!("{:016x} {}", self.peers.id, self.peers.url))?;
         let membership = {
@@ -153,20 +167,24 @@ impl Shared {
                 membership
             })
         };
+        // A failed lookup ends this wait too.
         let seen = async {
             while self.members().await.is_ok_and(|members| !members.contains_key(&self.peers.id)) {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        // The member's task raises a condition if the join fails.
+        // A timeout is no error here, because the member's task raises a condition if the join fails.
         membership.visible.get_or_init(async || drop(timeout(JOIN_TIMEOUT, Box::pin(seen)).await)).await;
         Some(membership)
     }
 
+    /// Fetches the proxies in the group, including this one, and stores them in `known`.
     async fn members(self: &Arc<Self>) -> Result<HashMap<u64, Peer>> {
+        // `None` selects the clients with the proxy's own credentials.
         let described = self.clients(None)?.admin.describe_groups([self.config.peer_group.as_str()]).await;
         let members = match described.into_values().next().transpose().map_err(Error::from) {
             Ok(group) => group.map(|group| group.members).unwrap_or_default(),
+            // The group does not exist until a proxy joins it.
             Err(error) if error.is(Code::NotFound) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -185,6 +203,7 @@ impl Shared {
             Ok(members) => Ok(members.into_values().filter(|peer| peer.id != self.peers.id).collect()),
             Err(error) if error.is(Code::Retriable) => Err(error),
             Err(error) => {
+                // This raises the condition `proxy-failing`, and the proxy continues as if it were alone.
                 self.monitor.failing("find other proxies", error.message);
                 Ok(Vec::new())
             }
@@ -202,12 +221,15 @@ impl Shared {
         let client =
             self.peers.client.get_or_init(|| self.config.http.peer_client().map_err(|error| Code::Failed.with(error)));
         let url = peer.url_of(path_and_query)?;
+        // The header has the time, the `Acting`, the caller's address, principal and groups, and its encrypted
+        // credentials.
         let acting = ACTING.iter().position(|acting| *acting == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());
         let groups = URL_SAFE_NO_PAD.encode(who.caller.principal().encode_groups());
         let sealed = who.authorization().and_then(|authorization| self.peers.seal(authorization)).unwrap_or_default();
         let claim =
             format!("{} {acting} {} {principal} {groups} {sealed}", Clock::system().now_ms(), who.caller.address());
+        // The signature also covers the peer's id, the method and the path, so it is valid for no other target.
         let signed = self.peers.sign(&format!("{} {method} {}", peer.id, url.path()), &claim).unwrap_or_default();
         Ok(client.clone()?.request(method, url).header(FORWARDED, signed))
     }
@@ -224,17 +246,22 @@ impl Shared {
                 Principal::parse(str::from_utf8(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?).ok()?).ok()?;
             let principal = principal.with_encoded_groups(&URL_SAFE_NO_PAD.decode(fields.next()?).ok()?)?;
             let authorization = fields.next().and_then(|sealed| self.peers.unseal(sealed));
+            // An open proxy and one with authentication must not accept each other's callers.
             let fits = (acting != Acting::Open) == self.access.requires_authentication();
             (fits && age < SIGNATURE_LIFETIME_MS).then_some((acting, address, principal, authorization))
         };
-        // A restarted proxy at the same URL also ends here, and the sender must not use it again.
+        // A restarted proxy at the same URL has another id, and also ends here. The code 40403 tells the sender not to
+        // use it again.
         let rejected = || Code::NoInstance.with("the forwarded request is not signed for this proxy");
         let (acting, address, principal, authorization) = parse().ok_or_else(rejected)?;
+        // The peer has authenticated the caller. Like a certificate's, this principal only needs its permissions looked
+        // up.
         let grant = self.access.authenticate(Credentials::Certificate(principal)).await?;
         Ok(Who::new(Caller::new(grant, address, authorization), acting))
     }
 }
 
+/// Keeps this proxy in the group until `leaving` is cancelled, and then leaves it.
 async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: CancellationToken) {
     let mut client = shared.config.client.clone();
     client.client_id = client_id;
@@ -245,7 +272,9 @@ async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: Cancella
         let mut failing_for = Duration::ZERO;
         loop {
             let pause = match one_generation(&member, &mut failing_for).await {
+                // A rebalance or a lost membership only needs another join.
                 Ok(()) | Err(MemberError::Rebalance | MemberError::Lost(_)) => continue,
+                // Retriable errors raise no condition until they have lasted for a while.
                 Err(MemberError::Retriable(_)) if failing_for < REBALANCE_TIMEOUT => RETRY_PAUSE,
                 Err(error) => {
                     shared.monitor.failing("find other proxies", format_args!("{}: {error}", shared.config.peer_group));
@@ -261,7 +290,9 @@ async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: Cancella
     let _ = timeout(HEARTBEAT_INTERVAL, member.leave("the proxy is idle")).await;
 }
 
+/// Joins the group, and sends heartbeats until an error, such as a rebalance. A successful join resets `failing_for`.
 async fn one_generation(member: &ClassicMember, failing_for: &mut Duration) -> Result<(), MemberError> {
+    // The group only lists its members, so the metadata and the assignments are empty.
     let joined = member.join(vec![(PROTOCOL, Bytes::new())]).await?;
     member.sync(&joined, Vec::new()).await?;
     *failing_for = Duration::ZERO;

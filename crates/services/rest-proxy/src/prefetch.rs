@@ -27,8 +27,9 @@ pub(crate) struct Prefetch {
 }
 
 impl Prefetch {
-    /// The consumer has not been polled yet.
+    /// Call this before the consumer's first poll.
     pub(crate) fn new(budget: Arc<Budget>, consumer: &mut Consumer) -> Prefetch {
+        // Otherwise each connection keeps receive buffers for reuse, which the budget does not see.
         consumer.free_receive_buffers();
         Prefetch { budget, bytes: 0, deadline: Instant::now() + KEEP_TIMEOUT, has_dropped: false }
     }
@@ -46,6 +47,7 @@ impl Prefetch {
     /// Charges the consumer's buffers and the polled `records`, or else drops both.
     pub(crate) fn charge_or_drop(&mut self, consumer: &mut Consumer, records: &mut VecDeque<ConsumerRecord>) {
         let held = consumer.buffered_bytes() + records.iter().map(memory).sum::<usize>();
+        // The result is 0 if the records are too old, or if the budget has no room for them.
         self.bytes = self.budget.charge_prefetched(self.bytes, if Instant::now() < self.deadline { held } else { 0 });
         if self.bytes == 0 {
             self.has_dropped |= held > 0;
@@ -68,6 +70,7 @@ impl Prefetch {
 
 impl Drop for Prefetch {
     fn drop(&mut self) {
+        // A new charge of 0 returns this reader's bytes to the budget.
         self.budget.charge_prefetched(self.bytes, 0);
     }
 }

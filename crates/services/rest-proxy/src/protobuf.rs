@@ -17,6 +17,7 @@ pub(crate) fn decode(descriptor: &MessageDescriptor, payload: &[u8], out: &mut V
     message.serialize_with_options(&mut serializer, &options).map_err(DataError::new)
 }
 
+/// A writer that fails once `out` is longer than `limit`.
 struct Limited<'a> {
     out: &'a mut Vec<u8>,
     limit: usize,

@@ -37,6 +37,8 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    /// Whether a request's path fits this route. A segment in braces, such as `{topic}`, fits any segment that is not
+    /// empty.
     pub(crate) fn matches(&self, path: &str) -> bool {
         let mut segments = path.split('/');
         let fits = |pattern: &str, given: &str| pattern == given || (pattern.starts_with('{') && !given.is_empty());
@@ -45,6 +47,8 @@ impl Route {
     }
 }
 
+// Wraps a function in a `Handler`. A `Cluster` function takes a `v3::Cluster`, whose creation checks the cluster id in
+// the path.
 macro_rules! handler {
     (Public $function:path) => {
         Handler::Public($function)

@@ -22,6 +22,7 @@ const MAX_CACHED_BYTES: usize = 2 << 20;
 /// How long a subject's latest version is used before the registry is asked again.
 const LATEST_LIFETIME: Duration = Duration::from_secs(10);
 
+/// Confluent's subject name strategies, which derive a subject from the topic, from the record's type, or from both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 pub(crate) enum Strategy {
     #[default]
@@ -33,6 +34,7 @@ pub(crate) enum Strategy {
     TopicRecord,
 }
 
+/// Where a request's schema comes from: an id, a version of the subject, a text, or the subject's latest version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Source {
     Id(i32),
@@ -52,6 +54,8 @@ pub(crate) struct Selector {
 }
 
 impl Selector {
+    /// The subject that the request names, or else that of its strategy. The strategies with a record's name need
+    /// `schema`.
     fn subject(&self, schema: Option<&ResolvedSchema>) -> Result<String> {
         let record = || {
             let missing =
@@ -81,11 +85,13 @@ pub(crate) struct Registered {
 }
 
 impl Registered {
+    /// Appends the schema's id and the encoding of the JSON value `text`.
     pub(crate) fn encode(&self, text: &str, out: &mut Vec<u8>) -> Result<()> {
         out.extend_from_slice(&self.prefix);
         let encoded = match self.schema.schema() {
             Schema::Avro(schema) => crate::avro::encode(schema, text, out).map_err(formats::Error::InvalidValue),
             Schema::Protobuf(_) => self.codec.encode_json(text, out),
+            // The payload is the JSON text itself, so it first gets the form that Confluent's proxy writes.
             Schema::Json(_) => {
                 let mut compact = Vec::with_capacity(text.len());
                 crate::json::compact(text, &mut compact)?;
@@ -109,12 +115,16 @@ impl Schemas {
         Ok(Schemas { decoder: Decoder::new(client.clone()), client, cache: Mutex::default() })
     }
 
+    /// Returns the schema for a selector, from the cache if possible.
     pub(crate) async fn find(&self, who: &Who, selector: Selector) -> Result<Arc<Registered>> {
         let cached = self.cache.lock().0.get(&selector).cloned();
+        // Only the latest version can change.
         let is_current = |registered: &Arc<Registered>| {
             selector.source != Source::Latest || registered.fetched_at.elapsed() < LATEST_LIFETIME
         };
         if let Some(found) = cached.filter(is_current) {
+            // Callers with certificates share one cache, and permissions change, so a cached schema needs the check
+            // too.
             return require(who, Operation::Describe, &found.subject).map(|()| found);
         }
         let found = Arc::new(Box::pin(self.fetch(who, &selector)).await?);
@@ -128,8 +138,10 @@ impl Schemas {
         Ok(found)
     }
 
+    /// Looks the schema up in the registry. A schema that is given as text is registered if the subject lacks it.
     async fn fetch(&self, who: &Who, selector: &Selector) -> Result<Registered> {
         let client = &self.client;
+        // An id or a text gives the schema first, because the subject can depend on its record's name.
         let given = match &selector.source {
             Source::Id(id) => {
                 let subject = selector.subject.as_deref();
@@ -142,14 +154,18 @@ impl Schemas {
 
         let subject = selector.subject(given.as_ref())?;
         require(who, Operation::Describe, &subject)?;
+        let with_deleted = false;
+        let normalize = false;
         let version = match (&selector.source, &given) {
-            (Source::Version(number), _) => client.version(&subject, Some(*number), false).await,
-            (_, None) => client.version(&subject, None, false).await,
-            (source, Some(schema)) => match client.lookup(&subject, schema.definition(), false).await {
+            (Source::Version(number), _) => client.version(&subject, Some(*number), with_deleted).await,
+            // Without a number, this is the latest version.
+            (_, None) => client.version(&subject, None, with_deleted).await,
+            (source, Some(schema)) => match client.lookup(&subject, schema.definition(), normalize).await {
                 Err(formats::Error::Registry { status: 404, .. }) if matches!(source, Source::Text(..)) => {
                     require(who, Operation::Write, &subject)?;
-                    client.register(&subject, schema.definition(), false).await.map_err(unavailable)?;
-                    client.lookup(&subject, schema.definition(), false).await
+                    client.register(&subject, schema.definition(), normalize).await.map_err(unavailable)?;
+                    // Registering returns the id, and the lookup adds the version.
+                    client.lookup(&subject, schema.definition(), normalize).await
                 }
                 found => found,
             },
@@ -162,6 +178,7 @@ impl Schemas {
         };
         let id = if let Source::Id(id) = selector.source { id } else { version.id };
 
+        // For Protobuf, `None` selects the first message of the file, and the index `[0]` tells consumers so.
         let codec = Codec::new(schema.schema(), None).map_err(|error| Code::InvalidSchema.with(error))?;
         let mut prefix = Vec::new();
         SchemaId::Id(id).write(&mut prefix);
@@ -175,7 +192,7 @@ impl Schemas {
     }
 }
 
-/// A large schema takes too long for a thread that serves requests.
+/// Parses a schema on a blocking thread. A large one takes too long for a thread that serves requests.
 async fn parse(schema_type: SchemaType, text: String) -> Result<ResolvedSchema> {
     let parsed = tokio::task::spawn_blocking(move || ResolvedSchema::parse(schema_type, &text)).await;
     let parsed = parsed.map_err(|error| Code::Failed.with(error))?;
@@ -183,6 +200,8 @@ async fn parse(schema_type: SchemaType, text: String) -> Result<ResolvedSchema> 
 }
 
 /// Applies the rule of Vltava's registry, because the registry may be open, or may see the proxy's own credentials.
+/// By that rule, `orders-key` and `orders-value` have the ACLs of the topic `orders`, and any other subject those of a
+/// topic with its own name.
 fn require(who: &Who, operation: Operation, subject: &str) -> Result<()> {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")).unwrap_or(subject);
     who.caller.require(operation, Resource::topic(topic)).map_err(|error| Code::Forbidden.with(error))

@@ -28,6 +28,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) instances: Instances,
     pub(crate) queues: Queues,
+    /// One permit for each event stream that may still start.
     pub(crate) event_streams: Arc<Semaphore>,
     /// Asks streams, instances and queues to finish.
     pub(crate) stopping: CancellationToken,

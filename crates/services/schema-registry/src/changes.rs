@@ -1,6 +1,8 @@
 //! Describes a write for the cluster's history of changes.
 //!
 //! A version appears with its id and without its text, which a permanent deletion must remove for good.
+//!
+//! A `Change` lists keys, each with its value before and after. The `Origin` says who has made it.
 
 use activity::history::{Change, kind};
 use http_server::access::Origin;
@@ -13,6 +15,7 @@ use crate::state::{Selector, State, Version};
 use crate::subject;
 
 /// What the records of a command change. `None` if they repeat what the state has.
+/// `state` is the one before the records are applied.
 pub(crate) fn made(origin: &Origin, state: &State, command: &Command, records: &[Record]) -> Option<Change> {
     let mut change = without_values(origin, command);
     for record in records {
@@ -21,7 +24,7 @@ pub(crate) fn made(origin: &Origin, state: &State, command: &Command, records: &
     Some(change).filter(|change| change.differences().next().is_some())
 }
 
-/// What a command would have set.
+/// What a command would have set, for the report of a denial. The earlier values are left out.
 pub(crate) fn tried(origin: &Origin, command: &Command) -> Change {
     let mut change = without_values(origin, command);
     match command {
@@ -44,6 +47,7 @@ pub(crate) fn tried(origin: &Origin, command: &Command) -> Change {
     change
 }
 
+/// The action of a command and the name of its subject or scope, without any keys.
 fn without_values(origin: &Origin, command: &Command) -> Change {
     let (action, name) = match command {
         Command::Register { subject, .. } => ("register", subject.clone()),
@@ -57,6 +61,7 @@ fn without_values(origin: &Origin, command: &Command) -> Change {
     origin.change(action, kind::SCHEMA, &name)
 }
 
+/// Adds what one record of the topic changes in `state`.
 fn add_record(change: &mut Change, state: &State, record: &Record) {
     use records::Change as New;
     match (&record.key, &record.change) {
@@ -67,6 +72,7 @@ fn add_record(change: &mut Change, state: &State, record: &Record) {
         (Key::Schema(subject, number), New::Tombstone) => {
             set_version(change, (subject, *number), state.version(subject, *number), None);
         }
+        // This soft-deletes the subject's live versions, and `false` selects those.
         (Key::DeleteSubject(subject), New::DeleteUpTo(_)) => {
             for version in state.versions(subject, false) {
                 let after = version_text(version.id, &version.definition, true);
@@ -78,6 +84,7 @@ fn add_record(change: &mut Change, state: &State, record: &Record) {
         (Key::Mode(scope), New::Mode(mode)) => set_mode(change, state.own_mode(scope), Some(*mode)),
         (Key::Mode(scope), New::Tombstone) => set_mode(change, state.own_mode(scope), None),
         (Key::Context(context), New::Tombstone) => change.set("context", Some(context.clone()), None),
+        // The other records are bookkeeping.
         _ => {}
     }
 }
@@ -87,8 +94,9 @@ fn version_text(id: i32, definition: &Definition, is_deleted: bool) -> String {
     format!("id {id}, {}{suffix}", text(&json!(definition.schema_type)))
 }
 
+/// Adds a version's state before and after. `None` means that it does not exist.
 fn set_version(change: &mut Change, (subject, number): (&str, i32), before: Option<&Version>, after: Option<String>) {
-    // The mode IMPORT removes the soft-deleted versions of all subjects in its scope.
+    // The mode IMPORT removes the soft-deleted versions of all subjects in its scope, so the key may need the subject.
     let key = if subject == change.name { format!("version {number}") } else { format!("{subject} version {number}") };
     change.set(&key, before.map(|version| version_text(version.id, &version.definition, version.is_deleted)), after);
 }
@@ -97,14 +105,17 @@ fn set_mode(change: &mut Change, before: Option<Mode>, after: Option<Mode>) {
     change.set("mode", before.map(|mode| text(&json!(mode))), after.map(|mode| text(&json!(mode))));
 }
 
+/// Adds each field that is set before or after.
 fn set_config(change: &mut Change, before: Option<&Config>, after: Option<&Config>) {
     let before = fields(before);
     let after = fields(after);
     for field in before.keys().chain(after.keys()) {
+        // The history uses the name that requests have for the level.
         let key = if field == "compatibilityLevel" { "compatibility" } else { field };
         let old = before.get(field);
         let new = after.get(field);
-        // Metadata and rules can hold secrets under any name.
+        // Metadata and rules, which are the fields with objects, can hold secrets under any name. So the history shows
+        // only whether they are set.
         if !old.or(new).is_some_and(Value::is_object) {
             change.set(key, old.map(text), new.map(text));
         } else if old != new {
@@ -120,6 +131,7 @@ fn fields(config: Option<&Config>) -> Map<String, Value> {
     }
 }
 
+/// A string without its quotes, or the JSON of any other value.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

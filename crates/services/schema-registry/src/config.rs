@@ -24,9 +24,11 @@ pub struct RegistryConfig {
     pub(crate) transactional_id: String,
     pub(crate) load_timeout: Duration,
     pub(crate) cluster_name: String,
+    /// Whether this registry may become the one that writes the topic.
     pub(crate) is_writer_eligible: bool,
     pub(crate) defaults: Defaults,
     host_name: Option<String>,
+    /// Whether other registries use an HTTPS or an HTTP listener. `None` selects the first listener.
     advertises_https: Option<bool>,
 }
 
@@ -65,9 +67,14 @@ impl RegistryConfig {
     }
 }
 
+/// Builds the settings, and returns them with the warnings. Each key leaves `keys` when it is read, so those that
+/// remain are unknown.
 fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), ConfigError> {
     let mut keys = Keys(properties.clone());
+    // `KEYS` is the table of the registry's keys, with their defaults and the keys that need no warning. `HttpSettings`
+    // reads the HTTP keys from `properties`.
     keys.0.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
+
     let topic = keys.text("kafkastore.topic").unwrap_or_default();
     let levels = "NONE, BACKWARD, FORWARD, FULL, or one of the last three with _TRANSITIVE";
     let level = keys.value("schema.compatibility.level", levels, Level::parse)?;
@@ -81,7 +88,9 @@ fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), Config
     let skips_topic_validation = keys.flag("kafkastore.topic.skip.validation")?;
     let transactional_id = keys.text("kafkastore.transactional.id");
     let topic_configs = keys.with_prefix("kafkastore.topic.config.");
+    // This takes all remaining `kafkastore.*` keys, so it must follow the reads above.
     let (client, mut warnings) = keys.client()?;
+
     let config = RegistryConfig {
         http: HttpSettings::from_properties(Service::Registry, properties, default("listeners"), &client)?,
         client,
@@ -116,6 +125,8 @@ impl Keys {
         values.into_iter().find(|value| !value.is_empty()).or_else(|| row.default_text().map(str::to_owned))
     }
 
+    /// Takes a key and parses its value. `None` if it has neither a value nor a default. `expected` describes a valid
+    /// value for the error.
     fn optional<T>(
         &mut self,
         name: &str,
@@ -134,12 +145,14 @@ impl Keys {
         self.value(name, "true or false", |text| text.to_ascii_lowercase().parse().ok())
     }
 
+    /// Takes all keys with the prefix, and returns them without it.
     fn with_prefix(&mut self, prefix: &str) -> Properties {
         let taken = self.0.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect()
     }
 
     /// Takes all remaining keys that start with `kafkastore.` as the settings of the Kafka client.
+    /// Also returns a warning for each key that the client does not know.
     fn client(&mut self) -> Result<(ClientConfig, Vec<String>), ConfigError> {
         let mut pairs = self.with_prefix("kafkastore.");
         if pairs.remove("connection.url").is_some() && !pairs.contains_key("bootstrap.servers") {

@@ -24,11 +24,13 @@ pub fn load_topic(lines: &[u8]) {
         let mut parts = line.splitn(2, |byte| *byte == b'\t');
         let key = parts.next().unwrap_or_default();
         let value = parts.next();
+        // A record that decodes must decode to the same after it is encoded again.
         if let Ok(Some(record)) = Record::decode(key, value) {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record)));
         }
 
+        // The functions with `usual` are the fast paths. Where they give a result, it must be that of the general code.
         if let Some((value, usual)) = value.and_then(|value| Some((value, decode_usual_schema(value)?))) {
             assert_eq!(decode_schema(value).ok(), Some(usual));
         }
@@ -36,11 +38,12 @@ pub fn load_topic(lines: &[u8]) {
             assert_eq!(usual.encode(), key);
         }
 
-        // An invalid record is skipped.
+        // An invalid record is skipped. The timestamp 0 is arbitrary.
         let _ = state.load(Decoded::new(key, value), 0);
     }
 
     check_indexes(&state);
+    // The repairs delete the orphans: deleted keys whose records have no tombstone.
     for record in repairs(&state) {
         let (key, value) = record.encode();
         assert_eq!(state.load(Decoded::new(&key, value.as_deref()), 0), Ok(()));
@@ -49,6 +52,8 @@ pub fn load_topic(lines: &[u8]) {
     assert_eq!(state.orphans().next(), None);
 }
 
+/// Checks that the indexes by id (`uses`), by GUID (`ids`) and by reference (`referrers`) agree with the stored
+/// versions.
 fn check_indexes(state: &State) {
     for version in state.versions_in(GLOBAL) {
         let context = context_of(&version.subject);

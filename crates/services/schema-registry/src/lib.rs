@@ -88,6 +88,7 @@ impl Registry {
     /// Completes the running requests and stops.
     pub async fn stop(self) {
         self.server.stop().await;
+        // The reporter may still have changes to send to the cluster's history.
         self.store.reporter.flush().await;
     }
 }

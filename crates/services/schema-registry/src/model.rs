@@ -23,6 +23,7 @@ pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
+/// Parses the name of an enum's variant, in any case.
 fn parse_name<T: DeserializeOwned>(text: &str) -> Option<T> {
     T::deserialize(StrDeserializer::<NameError>::new(&text.to_ascii_uppercase())).ok()
 }
@@ -45,6 +46,7 @@ impl Level {
         parse_name(text)
     }
 
+    /// Whether a new schema is compared with all versions, instead of only the latest.
     pub(crate) fn is_transitive(self) -> bool {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
@@ -106,6 +108,7 @@ fn properties<'de, D: Deserializer<'de>>(deserializer: D) -> std::result::Result
 }
 
 impl Metadata {
+    /// Adds the entries of `newer`, which replace those with the same key.
     pub(crate) fn merged(mut self, newer: Metadata) -> Metadata {
         self.tags.extend(newer.tags);
         self.properties.extend(newer.properties);
@@ -113,6 +116,7 @@ impl Metadata {
         self
     }
 
+    /// Adds the metadata to the hash from which a schema's GUID is made.
     fn hash(&self, md5: &mut Md5) {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(key, value)| [key, value]);
@@ -151,6 +155,7 @@ struct Rule {
 }
 
 impl Rule {
+    /// Adds the rule to the hash from which a schema's GUID is made.
     fn hash(&self, md5: &mut Md5) {
         md5.update(&self.name);
         let head = [&self.doc, &self.kind, &self.mode, &self.executor].into_iter().flatten();
@@ -164,6 +169,7 @@ impl Rule {
         }
     }
 
+    /// Why the rule is invalid, or `None` if it is valid. `modes` are those that its list allows.
     fn problem(&self, modes: &[&str]) -> Option<String> {
         let is_name = self.name.starts_with(|first: char| first.is_alphabetic() || first == '_')
             && self.name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
@@ -214,6 +220,7 @@ impl RuleSet {
         }
     }
 
+    /// Rejects an invalid rule, and two rules with one name in the same list.
     pub(crate) fn validate(&self) -> Result<()> {
         let migration = ["UPGRADE", "DOWNGRADE", "UPDOWN"];
         let data = ["WRITE", "READ", "WRITEREAD"];
@@ -257,6 +264,7 @@ impl Definition {
             md5.update(&reference.subject);
             md5.update(reference.version.to_be_bytes());
         }
+        // The byte 1 marks a part as present, so an empty one gives another GUID than none.
         if let Some(metadata) = &self.metadata {
             md5.update([1]);
             metadata.hash(&mut md5);
@@ -271,6 +279,7 @@ impl Definition {
         Guid(md5.finalize().into())
     }
 
+    /// The value of a property in the schema's metadata.
     pub(crate) fn property(&self, key: &str) -> Option<&str> {
         self.metadata.as_ref()?.properties.get(key).map(String::as_str)
     }
@@ -281,6 +290,7 @@ impl Definition {
 pub(crate) struct Guid([u8; 16]);
 
 impl Guid {
+    /// Reads 32 hexadecimal digits, with or without hyphens.
     pub(crate) fn parse(text: &str) -> Option<Guid> {
         let digits = text.replace('-', "");
         let number = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32)?;

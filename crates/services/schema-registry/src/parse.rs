@@ -1,5 +1,8 @@
 //! Parses schemas with their references, and checks a schema against a subject's versions. This is the CPU-heavy part
 //! of the registry, so callers run it on a blocking thread.
+//!
+//! A `Definition` is a schema's text with its type, references, metadata and rules. A context is a namespace for
+//! subjects. The `false` passed to `state.versions` and `state.select` leaves out soft-deleted versions.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -31,6 +34,7 @@ pub(crate) fn as_sent(state: &State, subject: &str, request: &SchemaRequest) -> 
     if request.references.len() > MAX_REFERENCES {
         return Err(invalid(format!("it has more than {MAX_REFERENCES} references")));
     }
+
     let schema_type = request.schema_type.as_deref().filter(|name| !name.is_empty());
     let mut definition = Definition {
         schema_type: schema_type.map_or(Ok(SchemaType::Avro), str::parse).map_err(invalid)?,
@@ -39,6 +43,7 @@ pub(crate) fn as_sent(state: &State, subject: &str, request: &SchemaRequest) -> 
         rule_set: request.rule_set.clone(),
         schema: request.schema.clone(),
     };
+
     // A request with only metadata or rules adds them to the latest schema.
     if request.schema.is_empty()
         && (request.metadata.is_some() || request.rule_set.is_some())
@@ -47,6 +52,7 @@ pub(crate) fn as_sent(state: &State, subject: &str, request: &SchemaRequest) -> 
         let Definition { schema_type, references, schema, .. } = Definition::clone(&latest.definition);
         definition = Definition { schema_type, references, schema, ..definition };
     }
+
     for reference in definition.references.iter_mut().filter(|reference| reference.version == -1) {
         let target = subject::qualify(context_of(subject), &reference.subject);
         reference.version = state.select(&target, Selector::Latest, false).map_err(|_| missing(reference))?.number;
@@ -63,6 +69,7 @@ pub(crate) fn canonicalize(
 ) -> Result<Schema> {
     let schema = parse(state, subject, definition)?;
     definition.schema = schema.stored_text(normalize);
+    // Normalizing makes the order of the references irrelevant too.
     if normalize {
         definition.references.shared_sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
     }
@@ -77,7 +84,8 @@ pub(crate) fn matches(definition: &Definition, version: &Version) -> bool {
         && metadata_matches(definition, version)
 }
 
-/// Either side may lack [`VERSION_PROPERTY`].
+/// Whether the definition has the metadata of the version. Either side may lack [`VERSION_PROPERTY`], in which the
+/// registry stores a version's number.
 fn metadata_matches(definition: &Definition, version: &Version) -> bool {
     let stored = &*version.definition;
     let without_number = |definition: &Definition| {
@@ -87,6 +95,7 @@ fn metadata_matches(definition: &Definition, version: &Version) -> bool {
     };
     match (definition.property(VERSION_PROPERTY), stored.property(VERSION_PROPERTY)) {
         (None, None) | (Some(_), Some(_)) => definition.metadata == stored.metadata,
+        // The request names another number than this version has.
         (Some(number), None) if number.parse() != Ok(version.number) => false,
         _ => without_number(definition) == without_number(stored),
     }
@@ -103,7 +112,9 @@ pub(crate) fn find_equivalent<'a>(
     definition: &Definition,
     schema: &Schema,
 ) -> Option<&'a Version> {
+    // A descriptor is sent in base64, which has neither of these characters. The text of a `.proto` file has.
     let is_descriptor = definition.schema_type == SchemaType::Protobuf && !request.schema.contains([';', '{']);
+    // Such a schema may have inlined the types that a stored version refers to.
     let is_inlined = definition.schema_type == SchemaType::Avro && definition.references.is_empty();
     let candidates = state.versions(subject, false).filter(|version| {
         let Definition { schema_type, references, rule_set, .. } = &*version.definition;
@@ -113,10 +124,11 @@ pub(crate) fn find_equivalent<'a>(
             && (definition.rule_set.is_none() || *rule_set == definition.rule_set)
     });
     let candidates: Vec<&Version> = candidates.collect();
-    let text = (!candidates.is_empty()).then(|| schema.stored_text(true))?;
+    let normalize = true;
+    let text = (!candidates.is_empty()).then(|| schema.stored_text(normalize))?;
     let text_of = |version: &Version| match parse(state, subject, &version.definition).ok()? {
         Schema::Avro(old) => old.inlined_text(),
-        old => Some(old.stored_text(true)),
+        old => Some(old.stored_text(normalize)),
     };
     candidates
         .into_iter()
@@ -129,6 +141,7 @@ pub(crate) fn find_equivalent<'a>(
 /// defaults and overrides.
 pub(crate) fn with_inherited(state: &State, subject: &str, config: &Config, definition: &Definition) -> Definition {
     let latest = state.versions(subject, false).last().map(|version| &version.definition);
+    // Each array is in the order of precedence, with the lowest first.
     let metadata = definition.metadata.as_deref().or_else(|| latest?.metadata.as_deref());
     let metadata = [config.default_metadata.as_ref(), metadata, config.override_metadata.as_ref()];
     let rules = definition.rule_set.as_deref().or_else(|| latest?.rule_set.as_deref());
@@ -150,10 +163,12 @@ pub(crate) fn parse(state: &State, subject: &str, definition: &Definition) -> Re
 /// Rejects what [`parse`] accepts, but a new version must not have.
 pub(crate) fn validate_new(state: &State, subject: &str, config: &Config, request: &SchemaRequest) -> Result<()> {
     let definition = as_sent(state, subject, request)?;
+    // Only Avro and JSON Schema have stricter rules for new versions.
     if definition.schema_type == SchemaType::Protobuf || config.validate_new_schemas == Some(false) {
         return Ok(());
     }
     let references = resolve(state, subject, &definition)?;
+    // The strict parser rejects Avro defaults of the wrong type. A JSON Schema must also be able to validate values.
     if let Schema::Json(schema) =
         Schema::parse(definition.schema_type, &definition.schema, &references).map_err(invalid)?
     {
@@ -162,6 +177,8 @@ pub(crate) fn validate_new(state: &State, subject: &str, config: &Config, reques
     Ok(())
 }
 
+/// The texts of all schemas that the definition refers to, directly or indirectly. Each comes after those that it
+/// needs.
 fn resolve(state: &State, subject: &str, definition: &Definition) -> Result<Vec<ResolvedReference>> {
     let mut resolver = Resolver { state, resolved: Vec::new(), seen: HashSet::new(), path: Vec::new(), bytes: 0 };
     resolver.visit(subject, &definition.references)?;
@@ -179,11 +196,14 @@ struct Resolver<'a> {
     resolved: Vec<ResolvedReference>,
     /// The names that are resolved or being resolved. The first reference with a name counts.
     seen: HashSet<&'a str>,
+    /// The versions that are being resolved, from the outermost one, to detect cycles.
     path: Vec<&'a Version>,
+    /// The total size of the texts.
     bytes: usize,
 }
 
 impl<'a> Resolver<'a> {
+    /// Resolves the references of a schema under `subject`, in whose context they are unless they name another.
     fn visit(&mut self, subject: &str, references: &'a [Reference]) -> Result<()> {
         for reference in references {
             let name = subject::qualify(context_of(subject), &reference.subject);
@@ -226,10 +246,12 @@ pub(crate) fn incompatibilities(
     let Some(level) = config.compatibility_level.filter(|level| *level != Level::None) else { return Ok(Vec::new()) };
     let is_lenient = config.compatibility_policy.as_deref() == Some("LENIENT");
     let policy = if is_lenient { Policy::Lenient } else { Policy::Strict };
-    // The versions without the property are a group too.
+    // `compatibilityGroup` names a metadata property, and only versions with the same value are compared. The versions
+    // without the property are a group too.
     if let Some(group) = &config.compatibility_group {
         versions.retain(|version| version.definition.property(group) == definition.property(group));
     }
+    // The newest version comes first, and only the first incompatible one is reported.
     for version in versions.iter().rev().take(if level.is_transitive() { usize::MAX } else { 1 }) {
         let number = version.number;
         let old = parse(state, &version.subject, &version.definition).map_err(|error| {

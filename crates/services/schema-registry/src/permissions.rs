@@ -2,6 +2,8 @@
 //!
 //! The subjects `orders-key` and `orders-value` belong to the topic `orders`. Any other subject belongs to the topic
 //! resource with its own name. A context stays part of the name. Contexts as a whole belong to the cluster.
+//!
+//! A context is a namespace for subjects, and a scope is a subject or a context.
 
 use std::collections::HashSet;
 
@@ -33,6 +35,7 @@ pub(crate) fn may_read(caller: &Caller, state: &State, version: &Version) -> boo
     if may_describe(caller, &version.subject) {
         return true;
     }
+    // This searches the versions that refer to it, and those that refer to them, for one that the caller may describe.
     let mut pending = vec![version];
     let mut seen = HashSet::new();
     while let Some(version) = pending.pop() {
@@ -50,6 +53,7 @@ pub(crate) fn may_read(caller: &Caller, state: &State, version: &Version) -> boo
 pub(crate) fn require_references(caller: &Caller, state: &State, subject: &str, request: &SchemaRequest) -> Result<()> {
     for reference in &request.references {
         let target = subject::qualify(context_of(subject), &reference.subject);
+        // A missing version also needs the permission, so that the error does not reveal whether it exists.
         if !state.version(&target, reference.version).is_some_and(|version| may_read(caller, state, version)) {
             require(caller, Operation::Describe, &target)?;
         }
@@ -57,6 +61,7 @@ pub(crate) fn require_references(caller: &Caller, state: &State, subject: &str, 
     Ok(())
 }
 
+/// Fails with 403 unless the caller may carry out the command.
 pub(crate) fn require_command(caller: &Caller, state: &State, command: &Command) -> Result<()> {
     match command {
         Command::Register { subject, request, .. } => {
@@ -66,7 +71,8 @@ pub(crate) fn require_command(caller: &Caller, state: &State, command: &Command)
         Command::DeleteVersion { subject, .. } | Command::DeleteSubject { subject, .. } => {
             require(caller, Operation::Delete, subject)
         }
-        // An importer chooses ids, which all subjects of a context share.
+        // An importer chooses ids, which all subjects of a context share. So this needs the permission on the cluster,
+        // which the empty scope selects.
         Command::SetMode { mode: Mode::Import, .. } | Command::DeleteContext { .. } => {
             require(caller, Operation::AlterConfigs, "")
         }

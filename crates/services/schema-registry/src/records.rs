@@ -1,4 +1,7 @@
 //! The records of `_schemas`, byte for byte as Confluent writes them.
+//!
+//! Keys and values are JSON, so one key can have several spellings: other bytes with the same meaning. A context is a
+//! namespace for subjects and ids, and a scope is a subject or a context.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,12 +21,14 @@ const TENANT: &str = "default";
 /// What a key means. Several spellings have the same meaning. An empty scope is written without `subject`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
+    /// A subject and a version number.
     Schema(Arc<str>, i32),
     DeleteSubject(String),
     ClearSubject(String),
     Config(String),
     Mode(String),
     Context(String),
+    /// The highest id that this context has used.
     HighestId(String),
     Noop,
 }
@@ -60,7 +65,7 @@ pub(crate) enum Decoded {
     Valid(Record),
     /// Its key type is not one that this registry uses.
     Foreign,
-    /// With the context and the id of a schema, if they can be read.
+    /// The error, with the context and the id of a schema if they can be read. That id must not be assigned again.
     Invalid(String, Option<(String, i32)>),
 }
 
@@ -86,10 +91,12 @@ struct KeyFields<'a> {
     tenant: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<Cow<'a, str>>,
+    /// The version of the key's format: 1 for SCHEMA, and 0 for the others.
     #[serde(default)]
     magic: i32,
 }
 
+/// The value of a SCHEMA record. `Text` is a string, or the placeholder that the fast path leaves.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SchemaValue<Text> {
@@ -155,6 +162,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl Key {
+    /// The key's bytes in this registry's own spelling.
     pub(crate) fn encode(&self) -> Vec<u8> {
         fn fields<'a>(keytype: &'a str, subject: &'a str) -> KeyFields<'a> {
             let subject = (!subject.is_empty()).then_some(subject.into());
@@ -179,9 +187,13 @@ impl Key {
     }
 
     /// A SCHEMA key without escapes in the spelling of [`Key::encode`], which most records have.
+    /// This is a fast path. With `None`, the caller uses the JSON parser.
     pub(crate) fn decode_usual(bytes: &[u8]) -> Option<Key> {
         let fields = bytes.strip_prefix(br#"{"keytype":"SCHEMA","subject":""#)?.strip_suffix(br#","magic":1}"#)?;
+        // The subject must end at its quote. An escape or a control character stops the search earlier, and the next
+        // step then fails.
         let (subject, rest) = fields.split_at(fields.iter().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?);
+        // A sign or a leading zero would be another spelling.
         let version = rest.strip_prefix(br#"","version":"#).filter(|digits| matches!(digits, [b'1'..=b'9', ..]))?;
         let subject = str::from_utf8(subject).ok().filter(|subject| !subject.is_empty())?;
         Some(Key::Schema(subject.into(), str::from_utf8(version).ok()?.parse().ok()?))
@@ -212,12 +224,13 @@ impl Record {
         Record { key, spelling: None, change }
     }
 
+    /// The bytes of the key and of the value, which is `None` for a tombstone.
     pub(crate) fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         (self.spelling.as_ref().map_or_else(|| self.key.encode(), |bytes| bytes.to_vec()), self.encode_value())
     }
 
     fn encode_value(&self) -> Option<Vec<u8>> {
-        let of =
+        let with_subject =
             |scope: &str| SmallValue { subject: (!scope.is_empty()).then(|| scope.into()), ..SmallValue::default() };
         let value = match (&self.key, &self.change) {
             (Key::Schema(subject, version), Change::Schema { id, definition, is_deleted }) => {
@@ -228,14 +241,15 @@ impl Record {
                 return Some(to_json(&ConfigValueRef { subject, config }));
             }
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
-                SmallValue { version: Some(*last), ..of(subject) }
+                SmallValue { version: Some(*last), ..with_subject(subject) }
             }
-            (Key::ClearSubject(scope), Change::Clear) => of(scope),
-            (Key::Mode(scope), Change::Mode(mode)) => SmallValue { mode: Some(*mode), ..of(scope) },
+            (Key::ClearSubject(scope), Change::Clear) => with_subject(scope),
+            (Key::Mode(scope), Change::Mode(mode)) => SmallValue { mode: Some(*mode), ..with_subject(scope) },
             (Key::Context(name), Change::Context) => {
-                SmallValue { tenant: Some(TENANT.to_owned()), context: Some(name.clone()), ..of("") }
+                SmallValue { tenant: Some(TENANT.to_owned()), context: Some(name.clone()), ..with_subject("") }
             }
-            (Key::HighestId(_), Change::HighestId(id)) => SmallValue { id: Some(*id), ..of("") },
+            (Key::HighestId(_), Change::HighestId(id)) => SmallValue { id: Some(*id), ..with_subject("") },
+            // The record is a tombstone.
             _ => return None,
         };
         Some(to_json(&value))
@@ -263,10 +277,14 @@ pub(crate) fn decode_schema(bytes: &[u8]) -> serde_json::Result<Change> {
     serde_json::from_slice::<SchemaValue<String>>(bytes).map(|value| value.into_change(|text| text))
 }
 
-/// The result of [`decode_schema`] for a usual record. `None` for any other.
+/// The result of [`decode_schema`] for a usual record, by a fast path. `None` for any other.
 pub(crate) fn decode_usual_schema(bytes: &[u8]) -> Option<Change> {
+    // `split` unescapes the string after the first `"schema":`. `rest` is the record with an empty string at `position`
+    // in its place.
     let schema_text::Split { text, rest, position } = schema_text::split(bytes)?;
     let value: SchemaValue<&RawValue> = serde_json::from_str(str::from_utf8(&rest).ok()?).ok()?;
+    // That string may have been a nested member. It is the schema only if the parser has found the top-level member at
+    // the same address.
     (value.schema.get().as_ptr() == rest[position..].as_ptr()).then(|| value.into_change(|_| text))
 }
 
@@ -281,6 +299,7 @@ fn decode_value(key: &Key, bytes: &[u8]) -> serde_json::Result<Change> {
         Key::Mode(_) => Change::Mode(small()?.mode.ok_or_else(|| missing("mode"))?),
         Key::Context(_) => Change::Context,
         Key::HighestId(_) => Change::HighestId(small()?.id.ok_or_else(|| missing("id"))?),
+        // A NOOP record changes nothing, so its value is not read.
         Key::Noop => Change::Tombstone,
     })
 }

@@ -1,5 +1,9 @@
 //! The known resources, and the decisions of what to reconcile and what to remove when. It does no I/O.
 //!
+//! A resource is a Kubernetes custom resource, and its object is the topic, user or connector that it describes. A term
+//! is one period in which this replica holds the Lease. A sweep compares the objects that the operator owns with the
+//! resources. The definition is the CustomResourceDefinition of a kind.
+//!
 //! The rules for removals:
 //!
 //! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
@@ -101,11 +105,15 @@ impl Removal {
     }
 }
 
+/// A known resource, and the schedule of its tasks.
 struct Entry {
     resource: Resource,
     lane: Lane,
+    /// When its next task is due.
     due: Instant,
+    /// Whether a change of the resource waits for a task, which then goes before resyncs and retries.
     is_changed: bool,
+    /// The number of retries in a row, which sets the backoff.
     failures: u32,
     /// Whether its last task has left it not ready.
     has_failed: bool,
@@ -156,14 +164,17 @@ impl Inventory {
         }
     }
 
+    /// Updates the inventory with an event from the listing or the watch of `kind`.
     pub(crate) fn apply(&mut self, kind: Kind, event: Event, now: Instant) {
         self.has_tried_topics |= kind == Kind::Topic;
         match event {
             Event::Listed(resources) => self.replace(kind, resources, now),
             Event::Changed(resource) => self.insert(resource, true, now),
             Event::Deleted(resource) => self.delete(resource, now),
+            // The definition may have been deleted, and the resources with it. Only a topic's removal destroys records.
             Event::Interrupted if kind == Kind::Topic => self.cancel_removals(kind, now),
             Event::Interrupted => {}
+            // Without a listing, the kind gets no tasks, sweeps or removals.
             Event::Unavailable => {
                 self.listed.remove(&kind);
             }
@@ -174,7 +185,10 @@ impl Inventory {
         }
     }
 
-    /// Once their doubt is recorded, a sweep resumes the watched deletions, which then need better evidence.
+    /// Cancels the pending removals of a kind, except releases, because its definition may have been deleted.
+    ///
+    /// The watched deletions, which are those with a version, are recorded again as doubted. A sweep then resumes them,
+    /// and they need better evidence.
     fn cancel_removals(&mut self, kind: Kind, now: Instant) {
         let cancelled = self.removals.extract_if(.., |key, removal| key.0 == kind && !removal.is_release);
         for (key, removal) in cancelled.filter(|(_, removal)| removal.version.is_some()) {
@@ -183,12 +197,15 @@ impl Inventory {
         }
     }
 
+    /// Replaces the resources of a kind with those of a new listing.
     fn replace(&mut self, kind: Kind, resources: Vec<Resource>, now: Instant) {
         let names: BTreeSet<&str> = resources.iter().map(|resource| resource.name.as_str()).collect();
         let is_gone = |key: &&Key| key.0 == kind && !names.contains(key.1.as_str());
         let gone: Vec<Key> = self.entries.keys().filter(is_gone).cloned().collect();
         for key in gone {
             let resource = self.entries[&key].resource.clone();
+            // No watch has seen this deletion, so it is left to the sweep. But the sweep would remove a user or a
+            // connector that is to be released, so `delete` schedules that release.
             if kind != Kind::Topic && resource.is_released {
                 self.delete(resource, now);
             } else {
@@ -196,21 +213,26 @@ impl Inventory {
             }
         }
 
+        // Resources that were created again have no status. Others may still be on their way back.
         if kind != Kind::Topic && !resources.iter().any(|resource| resource.was_applied) {
             self.emptied.insert(kind);
         }
+        let is_watched = false;
         for resource in resources {
-            self.insert(resource, false, now);
+            self.insert(resource, is_watched, now);
         }
         self.listed.insert(kind);
         self.sweeps.insert(kind, now);
     }
 
+    /// Adds or updates a resource. `is_watched` is true if a watch has reported it, which gives a new resource the
+    /// priority of a change. A listing passes false.
     fn insert(&mut self, resource: Resource, is_watched: bool, now: Instant) {
         let key = (resource.kind, resource.name.clone());
         let same_claim = |entry: &&mut Entry| entry.resource.object == resource.object;
         if let Some(entry) = self.entries.get_mut(&key).filter(same_claim) {
             let is_reranked = entry.resource.rank != resource.rank;
+            // `inputs` is a hash of everything but the status.
             // The operator's own status updates come back as events, and must not cause another task.
             if entry.resource.inputs != resource.inputs {
                 entry.due = now;
@@ -219,17 +241,20 @@ impl Inventory {
             }
             let object = (resource.kind, resource.object.clone());
             entry.resource = resource;
+            // The rank decides which of several resources manages a topic, so another one may be the manager.
             if is_reranked && self.claims.get(&object).is_some_and(|names| names.len() > 1) {
                 self.wake_claimants(&object, now);
             }
             return;
         }
 
+        // The resource is new, or names another object than before.
         self.forget(&key, now);
         let object = (resource.kind, resource.object.clone());
         self.wake_claimants(&object, now);
         // The sweep clears the record of the deletion, even if the new resource is paused or invalid.
         self.unrecorded.remove(&object);
+        // `|` evaluates both sides, so that the object leaves both sets.
         if self.removals.remove(&object).is_some() | self.doubted.remove(&object) {
             self.sweeps.insert(resource.kind, now);
         }
@@ -240,6 +265,8 @@ impl Inventory {
         self.entries.insert(key, entry);
     }
 
+    /// Forgets a deleted resource, and schedules the removal or the release of its object unless another resource names
+    /// that.
     fn delete(&mut self, resource: Resource, now: Instant) {
         let object = (resource.kind, resource.object.clone());
         self.forget(&(resource.kind, resource.name.clone()), now);
@@ -251,6 +278,8 @@ impl Inventory {
         // Only the resource that has managed a topic can delete it. Its status then names the topic.
         let may_delete = resource.is_managed && !resource.json()["status"]["topicName"].is_null();
         if !self.claims.contains_key(&object) && (resource.kind != Kind::Topic || may_delete) {
+            // While another resource of the kind survives, the definition has not been deleted. Its uid is the witness
+            // for that.
             let other = self.entries.values().find(|entry| entry.resource.kind == resource.kind);
             let removal = Removal {
                 witness: other.and_then(|entry| entry.resource.json()["metadata"]["uid"].as_str().map(str::to_owned)),
@@ -279,6 +308,7 @@ impl Inventory {
         due
     }
 
+    /// Notes that the worker has stored these deletions in the cluster, so they survive a restart.
     pub(crate) fn end_recording(&mut self, recorded: &[Removal], now: Instant) {
         for removal in recorded {
             let key = removal.key();
@@ -287,6 +317,7 @@ impl Inventory {
             if self.unrecorded.get(&key).is_some_and(is_same) {
                 self.unrecorded.remove(&key);
             }
+            // The removal was cancelled, and a sweep resumes it from the record.
             if !self.removals.contains_key(&key) {
                 self.sweeps.insert(removal.kind, now);
             }
@@ -311,6 +342,7 @@ impl Inventory {
         !self.unrecorded.is_empty()
     }
 
+    /// Whether a removal of the object is pending, or still waits to be recorded.
     pub(crate) fn has_removal(&self, kind: Kind, object: &str) -> bool {
         let key = (kind, object.to_owned());
         self.removals.contains_key(&key) || self.unrecorded.contains_key(&key)
@@ -335,6 +367,8 @@ impl Inventory {
         }
     }
 
+    /// Drops a resource without scheduling a removal. The other resources of its object become due, because one of them
+    /// may take the object over.
     fn forget(&mut self, key: &Key, now: Instant) {
         let Some(entry) = self.entries.remove(key) else { return };
         let object = (key.0, entry.resource.object);
@@ -346,6 +380,7 @@ impl Inventory {
         self.wake_claimants(&object, now);
     }
 
+    /// Makes all resources that name this object due at once.
     fn wake_claimants(&mut self, object: &Key, now: Instant) {
         for name in self.claims.get(object).into_iter().flatten() {
             self.entries.get_mut(&(object.0, name.clone())).expect("each claim has an entry").due = now;
@@ -364,6 +399,7 @@ impl Inventory {
         let size = if lane == Lane::Moves { 1 } else { BATCH_SIZE };
         let tasks: Vec<Task> = due.into_iter().take(size).map(|entry| self.task_of(entry)).collect();
 
+        // `finish` can bring the next task forward from this default.
         for Task { resource, .. } in &tasks {
             let entry = self.entries.get_mut(&(resource.kind, resource.name.clone())).expect("it was just found");
             entry.due = now + self.resync_interval;
@@ -372,6 +408,7 @@ impl Inventory {
         tasks
     }
 
+    /// The entries that may get a task in this lane, whether they are due or not.
     fn entries_in(&self, lane: Lane) -> impl Iterator<Item = &Entry> {
         // A connector that starts before its topic exists would create that topic with the brokers' defaults.
         let new_ones_wait = lane == Lane::Connect && self.has_new_topics();
@@ -385,17 +422,20 @@ impl Inventory {
         !self.has_tried_topics || (self.is_listed(Kind::Topic) && self.entries.values().any(is_new_topic))
     }
 
+    /// Builds the task of an entry. Of the resources that name its object, the one with the lowest rank and then the
+    /// lowest name manages it, and is the rival of all others.
     fn task_of(&self, entry: &Entry) -> Task {
         let resource = entry.resource.clone();
         let names = self.claims.get(&(resource.kind, resource.object.clone())).into_iter().flatten();
-        let first = names.min_by_key(|name| (self.entries[&(resource.kind, (*name).clone())].resource.rank, *name));
-        let rival = first.filter(|name| **name != resource.name).cloned();
+        let manager = names.min_by_key(|name| (self.entries[&(resource.kind, (*name).clone())].resource.rank, *name));
+        let rival = manager.filter(|name| **name != resource.name).cloned();
         Task { resource, is_changed: entry.is_changed, rival }
     }
 
     /// Schedules a resource after its task. A change that arrived meanwhile stays due.
     pub(crate) fn finish(&mut self, resource: &Resource, next: Next, now: Instant) {
-        // The task may have written the claim after the record of its resource's deletion.
+        // The resource was deleted during its task, which may have overwritten the recorded deletion when it wrote the
+        // object's ownership record. So the deletion is recorded again.
         let object = (resource.kind, resource.object.clone());
         if let Some(removal) =
             self.removals.get(&object).filter(|removal| removal.version.is_some() && !removal.is_release)
@@ -442,6 +482,7 @@ impl Inventory {
         self.sweeps.iter().map(|(kind, due)| (*kind, *due)).filter(move |(kind, _)| self.is_served(*kind, lane))
     }
 
+    /// Whether this lane sweeps and removes the objects of the kind, and the kind's resources are known.
     fn is_served(&self, kind: Kind, lane: Lane) -> bool {
         Lane::of(kind) == lane && self.listed.contains(&kind)
     }
@@ -468,19 +509,23 @@ impl Inventory {
         let due = self.removals_in(lane).filter(|(_, due)| *due <= now).take(BATCH_SIZE);
         let due: Vec<Removal> = due.map(|(removal, _)| removal.clone()).collect();
         for removal in &due {
+            // A release has no delay of its own, so the delay before its retry goes into `since`.
             let since = if removal.is_release { now + self.removal_delay } else { now };
             self.removals.insert((removal.kind, removal.object.clone()), Removal { since, ..removal.clone() });
         }
         due
     }
 
+    /// The pending removals of a lane, each with the time at which it is due.
     fn removals_in(&self, lane: Lane) -> impl Iterator<Item = (&Removal, Instant)> {
         self.removals.values().filter(move |removal| self.is_served(removal.kind, lane)).map(|removal| {
             if removal.is_release {
                 return (removal, removal.since);
             }
-            let quiet = self.last_deletion.map_or(removal.since, |last| last.max(removal.since)) + self.removal_delay;
-            (removal, quiet.min(removal.since + self.removal_delay * MAX_DELAYS))
+            // The delay starts again with each deletion of any resource, up to a limit.
+            let after_pause =
+                self.last_deletion.map_or(removal.since, |last| last.max(removal.since)) + self.removal_delay;
+            (removal, after_pause.min(removal.since + self.removal_delay * MAX_DELAYS))
         })
     }
 
@@ -489,12 +534,13 @@ impl Inventory {
         self.listed.contains(&removal.kind) && self.removals.contains_key(&(removal.kind, removal.object.clone()))
     }
 
+    /// Forgets a removal that has been executed, or whose object stays.
     pub(crate) fn end_removal(&mut self, removal: &Removal, now: Instant) {
         let key = removal.key();
         self.removals.remove(&key);
         self.unrecorded.remove(&key);
         self.doubted.remove(&key);
-        // The sweep counts the topics that stay.
+        // The topic may have been kept. An early sweep brings the metric of orphaned topics up to date.
         if removal.kind == Kind::Topic {
             self.sweeps.entry(Kind::Topic).and_modify(|due| *due = (*due).min(now + self.removal_delay));
         }

@@ -12,8 +12,10 @@ const COMPONENT: &str = "vltava-operator";
 
 impl Api {
     /// Creates an Event. A failure does not matter, because the status and the log have the same information.
+    /// `resource` is the JSON of the resource that the Event is about.
     pub(crate) async fn report(&self, resource: &Value, is_warning: bool, reason: &str, message: &str) {
         let metadata = &resource["metadata"];
+        // The precision 0 prints whole seconds.
         let now = format!("{:.0}", crate::now());
         let event = json!({
             "apiVersion": "v1",

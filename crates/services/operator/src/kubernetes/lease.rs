@@ -27,7 +27,7 @@ pub(crate) struct Lease<'a> {
     identity: String,
     /// Its uid at the last renewal.
     pub(crate) uid: String,
-    /// The last `spec` that was read, and since when it has been the same.
+    /// The last `spec` that was read, and since when it has been the same. Each renewal changes it.
     observed: (Value, Instant),
     /// The last log line, which is not repeated.
     reported: String,
@@ -45,8 +45,10 @@ impl<'a> Lease<'a> {
     /// Waits until this replica holds the Lease. Returns the time from which its term counts.
     pub(crate) async fn acquire(&mut self, metrics: &Metrics) -> Instant {
         loop {
+            // The term counts from before the request, so it ends before another replica sees the Lease expire.
             let started = Instant::now();
             let is_holder = self.attempt().await;
+            // A replica that stands by is ready too, as long as it can read the Lease.
             metrics.set_ready(is_holder.is_some());
             if is_holder == Some(true) {
                 info!("acquired the Lease {} as {}", self.name, self.identity);
@@ -56,7 +58,7 @@ impl<'a> Lease<'a> {
         }
     }
 
-    /// Renews the Lease, and returns as soon as this replica must stop its work.
+    /// Renews the Lease, and returns as soon as this replica must stop its work. `renewed` is the result of `acquire`.
     pub(crate) async fn hold(&mut self, mut renewed: Instant) {
         let uid = self.uid.clone();
         loop {
@@ -70,9 +72,11 @@ impl<'a> Lease<'a> {
                 (started, is_holder) = renewal => match is_holder {
                     Some(true) => renewed = started,
                     Some(false) => break,
+                    // The result is unknown, so the attempts continue until the deadline.
                     None => {}
                 },
             }
+            // A renewal creates a missing Lease again, with a new uid.
             if self.uid != uid {
                 return warn!("the Lease {} was deleted, perhaps with its namespace; starting again", self.name);
             }
@@ -94,7 +98,7 @@ impl<'a> Lease<'a> {
         let _ = timeout(ATTEMPT_TIMEOUT, release).await;
     }
 
-    /// Whether this replica is the holder. `None` if that is unknown.
+    /// Tries once to take or renew the Lease. Returns whether this replica is the holder, or `None` if that is unknown.
     async fn attempt(&mut self) -> Option<bool> {
         let result = timeout(ATTEMPT_TIMEOUT, self.update()).await;
         match result.unwrap_or_else(|_| Err(Error::local("the Kubernetes API server does not respond"))) {
@@ -105,11 +109,13 @@ impl<'a> Lease<'a> {
                 warn!("cannot update the Lease {}: {error}", self.name);
                 self.reported = error.message;
             }
+            // This error has been logged already.
             Err(_) => {}
         }
         None
     }
 
+    /// Takes or renews the Lease, and returns true. Returns false if another replica holds it and it has not expired.
     async fn update(&mut self) -> Result<bool, Error> {
         let new =
             || json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": self.name } });
@@ -130,6 +136,7 @@ impl<'a> Lease<'a> {
         lease["spec"] = json!({
             "holderIdentity": self.identity,
             "leaseDurationSeconds": LEASE_DURATION.as_secs(),
+            // A Lease's times have microseconds.
             "renewTime": format!("{:.6}", crate::now()),
         });
         // The resource version makes this a compare-and-set. PUT also creates a Lease, and unlike POST a Role can

@@ -46,6 +46,7 @@ pub(crate) struct Error {
 }
 
 impl Error {
+    /// An error without an HTTP status, such as a failed connection.
     fn local(message: impl fmt::Display) -> Error {
         Error { status: None, message: message.to_string() }
     }
@@ -85,10 +86,12 @@ pub(crate) struct Api {
 }
 
 impl Api {
+    /// Creates the client without connecting. It fails if the CA file or the token file is unusable.
     pub(crate) fn new(server: ApiServer) -> Result<Api, String> {
         let tls = match &server.ca_file {
             Some(file) => {
-                // The errors of the reloading configuration would name Kafka's keys, which the operator does not have.
+                // This only validates the file. The errors of `ReloadingKeys`, which reads it again when it changes,
+                // would name Kafka's `ssl.*` keys, which the operator does not have.
                 tls::store::roots_of_pem(&read(file)?).map_err(|error| format!("{}: {error}", file.display()))?;
                 let location = file.to_string_lossy();
                 let keys = tls::ReloadingKeys::new(|key| match key {
@@ -96,9 +99,11 @@ impl Api {
                     "ssl.truststore.type" => Some("PEM"),
                     _ => None,
                 });
+                // With a trust store, the last argument need not supply default roots.
                 Some(keys.client_config(&OsFiles, tls::Choice::all(), || None)?)
             }
             None if server.url.starts_with("https:") => {
+                // No `ssl.*` key is set, so the system's roots apply.
                 let roots = http_client::system_roots();
                 let keys = tls::ReloadingKeys::new(|_| None);
                 roots.map(|roots| keys.client_config(&OsFiles, tls::Choice::all(), || Some(roots))).transpose()?
@@ -107,6 +112,7 @@ impl Api {
         };
         let client = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).build();
 
+        // Each request reads the token again. This read only reports a wrong path at the start.
         if let Some(file) = &server.token_file {
             read(file)?;
         }
@@ -148,11 +154,13 @@ impl Api {
         }
     }
 
+    /// Sends a request, and parses the body of its response.
     async fn exchange(&self, request: RequestBuilder) -> Result<Value, Error> {
         let mut response = self.send(request.timeout(REQUEST_TIMEOUT)).await?;
         parse(&http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await?)
     }
 
+    /// Sends a request with the token. A status other than 2xx is an error.
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, Error> {
         // The kubelet replaces the token before it expires.
         if let Some(file) = &self.server.token_file {
@@ -170,6 +178,7 @@ impl Api {
     }
 }
 
+/// Parses a response. Values that are nested too deeply for `serde_json` are replaced with a marker first.
 fn parse(body: &[u8]) -> Result<Value, Error> {
     let not_json = |error| Error::local(format_args!("the Kubernetes API server's response is not JSON: {error}"));
     serde_json::from_slice(&nesting::truncate(body)).map_err(not_json)
@@ -183,6 +192,7 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
 pub fn is_object_name(name: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let has_plain_ends = name.starts_with(is_plain) && name.ends_with(is_plain);
+    // Kubernetes limits a name to the length of a DNS subdomain.
     name.len() <= 253 && has_plain_ends && name.chars().all(|letter| is_plain(letter) || letter == '-' || letter == '.')
 }
 

@@ -11,13 +11,16 @@ const MARKER: &str = r#""\u0000nested too deeply""#;
 /// Replaces each array and object below [`MAX_DEPTH`] with a marker.
 pub(super) fn truncate(json: &[u8]) -> Vec<u8> {
     let mut kept = Vec::with_capacity(json.len());
+    // It counts the open arrays and objects, and ignores brackets in strings.
     let mut nesting = Nesting::default();
     for &byte in json {
         let was_kept = nesting.depth() <= MAX_DEPTH;
         nesting.advance(byte);
         match (was_kept, nesting.depth() <= MAX_DEPTH) {
             (true, true) => kept.push(byte),
+            // This bracket opens a value that is too deep.
             (true, false) => kept.extend_from_slice(MARKER.as_bytes()),
+            // The byte is inside such a value, or closes it.
             (false, _) => {}
         }
     }

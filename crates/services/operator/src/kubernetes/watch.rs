@@ -39,6 +39,7 @@ pub(crate) struct Collection<'a> {
     api: &'a Api,
     pub(crate) kind: Kind,
     cluster: &'a str,
+    /// The element of `VERSIONS` that the API server supports, as the last listing has found.
     version: Cell<&'static str>,
 }
 
@@ -71,6 +72,7 @@ impl<'a> Collection<'a> {
     /// The objects of the resources that no operator has applied, whatever their labels. Such a resource may be a
     /// renamed one with a misspelt label.
     pub(crate) async fn waiting(&self) -> Result<Vec<String>, Error> {
+        // The empty selector matches all labels.
         let (resources, _) = self.list("").await?;
         Ok(resources.into_iter().filter(|resource| !resource.was_applied).map(|resource| resource.object).collect())
     }
@@ -100,13 +102,15 @@ impl<'a> Collection<'a> {
     /// Whether the API server can still watch from this resource version. Its cache of a definition's resources
     /// starts with that definition, so it cannot after a new one. Neither can it after its own restart.
     pub(crate) async fn remembers(&self, version: u64) -> Result<bool, Error> {
+        // The watch lasts one second, and its events are ignored. 410 Gone means that the version is too old.
         match self.watch(&mut version.to_string(), 1, &|_, _| {}).await {
             Err(error) if error.status == Some(410) => Ok(false),
             result => result.map(|()| true),
         }
     }
 
-    /// Reports all events. It never returns.
+    /// Lists and watches the resources, and reports all events. It lists again whenever the watch cannot continue, and
+    /// never returns.
     pub(crate) async fn follow(&self, report: &dyn Fn(Kind, Event)) {
         let plural = plural(self.kind);
         let mut backoff = RETRY;
@@ -126,10 +130,12 @@ impl<'a> Collection<'a> {
                     report(self.kind, Event::Unavailable);
                 }
             }
+            // The random number is the backoff's jitter.
             sleep(backoff.next_delay(runtime::Random::system().next_u64())).await;
         }
     }
 
+    /// Lists with the first API version that the server supports, and keeps that version for later requests.
     async fn list_any_version(&self) -> Result<(Vec<Resource>, String), Error> {
         self.version.set(VERSIONS[0]);
         match self.list(&self.selector()).await {
@@ -142,15 +148,15 @@ impl<'a> Collection<'a> {
     /// Returns the resources and the resource version of the listing.
     async fn list(&self, selector: &str) -> Result<(Vec<Resource>, String), Error> {
         let mut resources = Vec::new();
-        let mut next = String::new();
+        let mut continue_token = String::new();
         loop {
-            let url = self.query(&[("labelSelector", selector), ("limit", PAGE_SIZE), ("continue", &next)]);
+            let url = self.query(&[("labelSelector", selector), ("limit", PAGE_SIZE), ("continue", &continue_token)]);
             let page = self.api.get(&url).await?;
             let items = page["items"].as_array().ok_or_else(not_a_list)?;
             resources.extend(items.iter().map(|item| Resource::new(self.kind, item)));
 
-            text(&page["metadata"]["continue"]).clone_into(&mut next);
-            if next.is_empty() {
+            text(&page["metadata"]["continue"]).clone_into(&mut continue_token);
+            if continue_token.is_empty() {
                 return Ok((resources, text(&page["metadata"]["resourceVersion"]).to_owned()));
             }
         }
@@ -161,15 +167,18 @@ impl<'a> Collection<'a> {
         loop {
             let started = Instant::now();
             let result = self.watch(&mut version, WATCH_SECONDS, report).await;
+            // The server has ended the watch before its timeout, with one second of tolerance.
             if started.elapsed().as_secs() + 1 < WATCH_SECONDS {
                 report(self.kind, Event::Interrupted);
             }
+            // A watch that has lasted this long has worked, so the next delay is short again.
             if started.elapsed() > MAX_RETRY_DELAY {
                 backoff.reset();
             }
 
             match result {
                 Ok(()) => {}
+                // 410 Gone: the server no longer has the changes since `version`.
                 Err(error) if error.status == Some(410) => return debug!("listing again: {error}"),
                 Err(error) => {
                     warn!("cannot watch {}: {error}", plural(self.kind));
@@ -183,6 +192,8 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// Reports the events after `version` until the server ends the watch after `seconds`. It advances `version` with
+    /// each event.
     async fn watch(&self, version: &mut String, seconds: u64, report: &dyn Fn(Kind, Event)) -> Result<(), Error> {
         let url = self.query(&[
             ("labelSelector", &self.selector()),
@@ -191,9 +202,11 @@ impl<'a> Collection<'a> {
             ("resourceVersion", version),
             ("timeoutSeconds", &seconds.to_string()),
         ]);
+        // The margin lets the server end the watch first, so this timeout ends only a dead connection.
         let request = self.api.client.get(url).timeout(Duration::from_secs(seconds + 10));
         let mut response = self.api.send(request).await?;
 
+        // Each event is one line of JSON, which can span several chunks.
         let mut line = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(http_client::Error::from)? {
             for part in chunk.split_inclusive(|byte| *byte == b'\n') {
@@ -215,7 +228,9 @@ impl<'a> Collection<'a> {
         match text(&event["type"]) {
             "ADDED" | "MODIFIED" => report(self.kind, Event::Changed(Resource::new(self.kind, object))),
             "DELETED" => report(self.kind, Event::Deleted(Resource::new(self.kind, object))),
+            // A bookmark only advances the resource version.
             "BOOKMARK" => {}
+            // The type is ERROR, and its object is a `Status`.
             _ => {
                 let status = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
                 return Err(Error::of_status(status.unwrap_or(500), object));

@@ -30,6 +30,7 @@ pub(crate) fn value_of(secret: &Value, key: &str) -> Option<Vec<u8>> {
     STANDARD.decode(secret["data"][key].as_str()?).ok().filter(|bytes| !bytes.is_empty())
 }
 
+/// The text under a Secret's key, or `None` if it is missing or empty.
 pub(crate) fn password_in(secret: &Value, key: &str) -> Result<Option<String>, Failure> {
     let not_text =
         |_| invalid(format!("the key {key} of the Secret {} is not UTF-8", text(&secret["metadata"]["name"])));
@@ -45,6 +46,7 @@ pub(crate) struct UserSecret<'a> {
     /// The user's name.
     name: &'a str,
     pub(crate) secret: Value,
+    /// Whether the Secret belongs to something else, and so is never written.
     pub(crate) is_foreign: bool,
 }
 
@@ -66,6 +68,7 @@ impl<'a> UserSecret<'a> {
             return if is_kept { Ok(password) } else { Err(self.foreign("the user's password")) };
         }
 
+        // `sasl.jaas.config` repeats the password, and may be missing or out of date.
         if !is_kept || self.jaas_config_has(&password) != Some(true) {
             let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
             let login = format!("{module} required username=\"{}\" {};", self.name, password_option(&password));
@@ -77,10 +80,11 @@ impl<'a> UserSecret<'a> {
     /// Whether the operator has last written another password. A person may have edited the key `password` since.
     pub(crate) fn had_other_password(&self, password: &str) -> bool {
         let in_own_key = || value_of(&self.secret, "password").map(|stored| stored == password.as_bytes());
+        // The key `password` decides only if the Secret has no `sasl.jaas.config`.
         !self.is_foreign && self.jaas_config_has(password).or_else(in_own_key) == Some(false)
     }
 
-    /// `None` without that key.
+    /// Whether the Secret's `sasl.jaas.config` has this password. `None` without that key.
     fn jaas_config_has(&self, password: &str) -> Option<bool> {
         let stored = value_of(&self.secret, "sasl.jaas.config")?;
         Some(String::from_utf8_lossy(&stored).contains(&password_option(password)))
@@ -88,6 +92,7 @@ impl<'a> UserSecret<'a> {
 
     /// Issues a certificate if the Secret has none, or its CA has changed, or it expires soon. Returns a warning if a
     /// valid certificate will stop working. `now` is in seconds since 1970.
+    /// `ca` is the CA that signs client certificates, or the reason why it is unavailable.
     pub(crate) fn ensure_certificate(
         &mut self,
         user: &User,
@@ -102,6 +107,7 @@ impl<'a> UserSecret<'a> {
             return Err(Failure::new("InvalidResource", message));
         }
 
+        // `expires` is `None` unless the Secret has a key, and a certificate of this user that is still valid.
         let certificate = value_of(&self.secret, "user.key").and(value_of(&self.secret, "user.crt"));
         let expires = certificate.and_then(|pem| certificates::expiry(&pem, self.name)).filter(|end| *end > now);
         let ends_soon = |end: i64| end - now <= renewal_days * SECONDS_PER_DAY;
@@ -110,6 +116,7 @@ impl<'a> UserSecret<'a> {
         let is_due = expires.is_none_or(ends_soon) || (!self.is_foreign && (is_forced || has_other_ca));
 
         if is_due && let Err(failure) = self.issue(ca, now, validity_days) {
+            // The failure is only a warning while the old certificate is valid.
             let end = expires.ok_or_else(|| failure.clone())?;
             return Ok(Some(format!(
                 "cannot renew the certificate, which expires on {}: {}",
@@ -121,18 +128,22 @@ impl<'a> UserSecret<'a> {
         Ok(ending_ca.map(|end| format!("the clients CA expires on {}; renew its certificate", tls::day(end))))
     }
 
+    /// Replaces the credentials with a new key and a certificate that is valid for `days`.
     fn issue(&mut self, ca: Result<&ClientsCa, &String>, now: i64, days: i64) -> Result<(), Failure> {
         if self.is_foreign {
             return Err(self.foreign("a current certificate of the user"));
         }
         let failed = |message: &String| Failure::new("CertificateError", message);
         let ca = ca.map_err(failed)?;
+        // This password protects the PKCS #12 key store.
         let password = random_password();
         let issued = ca.issue(self.name, now, days, &password).map_err(|message| failed(&message))?;
 
         let certificate = issued.certificate_pem.as_bytes();
+        // The order is that of `TLS_KEYS`.
         let values = [&ca.pem, certificate, issued.key_pem.as_bytes(), &issued.key_store, password.as_bytes()];
         self.replace_credentials(&TLS_KEYS, &values);
+        // The request for a renewal is fulfilled. If it stayed, each task would issue another certificate.
         remove(&mut self.secret["metadata"], "annotations", FORCE_RENEW);
         Ok(())
     }
@@ -143,11 +154,13 @@ impl<'a> UserSecret<'a> {
         let metadata = &self.secret["metadata"];
         let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
         let is_owned = owners.any(|owner| owner["uid"] == resource["metadata"]["uid"]);
+        // A Secret that neither its owner reference nor the status ties to this resource only has the same name.
         if !self.is_foreign && (is_owned || metadata["name"] == resource["status"]["secret"]) {
             self.replace_credentials(&[], &[]);
         }
     }
 
+    /// The failure for a foreign Secret that lacks `wanted`.
     fn foreign(&self, wanted: &str) -> Failure {
         invalid(format!(
             "the Secret {} belongs to something else and lacks {wanted}; rename the user, or let the operator write \
@@ -156,6 +169,7 @@ impl<'a> UserSecret<'a> {
         ))
     }
 
+    /// Removes the credentials of both kinds, and stores these. Other keys of the Secret stay.
     fn replace_credentials(&mut self, keys: &[&str], values: &[&[u8]]) {
         assert!(!self.is_foreign && keys.len() == values.len());
         for key in SCRAM_KEYS.iter().chain(&TLS_KEYS) {
@@ -173,12 +187,14 @@ impl<'a> UserSecret<'a> {
         }
         let before = self.secret.clone();
         let metadata = &mut self.secret["metadata"];
-        let earlier: Value = serde_json::from_str(text(&metadata["annotations"][COPIED_KEYS])).unwrap_or_default();
+        let copied_earlier: Value =
+            serde_json::from_str(text(&metadata["annotations"][COPIED_KEYS])).unwrap_or_default();
 
+        // The keys that were copied last time go first, so that one which the resource has lost disappears.
         let mut copied = Map::new();
         let annotations = user.secret_annotations.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
         for (section, wanted) in [("labels", labels_of(user, resource)), ("annotations", annotations)] {
-            for key in earlier[section].as_array().into_iter().flatten().map(text) {
+            for key in copied_earlier[section].as_array().into_iter().flatten().map(text) {
                 remove(metadata, section, key);
             }
             copied.insert(section.to_owned(), wanted.keys().cloned().collect());
@@ -192,6 +208,7 @@ impl<'a> UserSecret<'a> {
         let uid = &resource["metadata"]["uid"];
         let mut owners = metadata["ownerReferences"].as_array().cloned().unwrap_or_default();
         if !owners.iter().any(|owner| owner["uid"] == *uid) {
+            // Another `KafkaUser` among the owners is an earlier resource of this user.
             owners.retain(|owner| owner["kind"] != "KafkaUser");
             owners.push(
                 json!({ "apiVersion": resource["apiVersion"], "kind": "KafkaUser", "name": self.name, "uid": uid }),
@@ -200,7 +217,7 @@ impl<'a> UserSecret<'a> {
         }
 
         // Strimzi's user operator may still run, and would remove an annotation that is the only change.
-        if self.secret != before || !earlier.is_null() {
+        if self.secret != before || !copied_earlier.is_null() {
             self.secret["metadata"]["annotations"][COPIED_KEYS] = Value::from(copied).to_string().into();
         }
     }

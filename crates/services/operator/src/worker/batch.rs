@@ -1,4 +1,7 @@
 //! Reconciles a batch of resources: documents, one plan, the accepted users' Secrets, the cluster, and each status.
+//!
+//! A document is the parsed form of a resource. The plan has one step for each object, which is a topic, a user's
+//! principal or a connector. A lane is a class of work with its own worker: `Lane::Moves` changes replication factors.
 
 use futures_util::future::join_all;
 use manifests::{Cluster, Document, Kind, Mode, ObjectId, Plan, Problem, Removal, Request, Spec};
@@ -26,10 +29,12 @@ struct Item {
     document: Option<Document>,
     secret: Option<Draft>,
     outcome: Outcome,
+    /// When the resource gets its next task. `Move` and `Again` pass it to another lane at once.
     next: Next,
 }
 
 impl Item {
+    /// Marks the resource as not ready, and schedules a retry.
     fn fail(&mut self, failure: Failure) {
         self.outcome.verdict = Verdict::Failed(failure);
         self.next = Next::Retry;
@@ -37,6 +42,7 @@ impl Item {
 }
 
 impl Worker<'_> {
+    /// Applies the resources to the cluster, writes each status, and schedules each resource's next task.
     pub(super) async fn reconcile(&mut self, tasks: Vec<Task>) {
         let mut secrets = Secrets::new(self.term.api, self.term.settings);
         let mut items = Vec::new();
@@ -51,6 +57,7 @@ impl Worker<'_> {
         }
 
         let result = self.execute(&mut items, &mut secrets).await;
+        // A resource that changes lanes has no result yet.
         for item in items.iter_mut().filter(|item| !matches!(item.next, Next::Move | Next::Again)) {
             if let Err(failure) = self.conclude(item, &result).await {
                 item.fail(failure);
@@ -71,11 +78,14 @@ impl Worker<'_> {
         self.term.notify();
     }
 
+    /// Plans and executes the documents of the items. Returns the executed plan, or `None` if there is no result to
+    /// report. An error concerns the whole batch.
     async fn execute(&mut self, items: &mut [Item], secrets: &mut Secrets<'_>) -> Result<Option<Plan>, Problem> {
         let documents: Vec<Document> = items.iter().filter_map(|item| item.document.clone()).collect();
         if documents.is_empty() {
             return Ok(None);
         }
+        // A user that has changed its principal loses the former one. Nothing else is removed.
         let removal = Removal::Only(items.iter().flat_map(former_principal).collect());
         let request = Request { documents, removal, ..self.request() };
 
@@ -88,6 +98,9 @@ impl Worker<'_> {
         for item in items.iter_mut() {
             defer_move(item, &mut plan);
         }
+
+        // `accept` only records the ownership. The Secrets come next, so that Kafka never has a password that no Secret
+        // has.
         self.cluster.accept(&mut plan, &Log).await;
         for item in items {
             write_secret(item, &mut plan, secrets, self.cluster).await;
@@ -97,7 +110,8 @@ impl Worker<'_> {
         Ok(Some(plan))
     }
 
-    /// Executes only the move of a validated plan. Unless that fails, the resource returns to the lane of its kind.
+    /// Executes only the move of a validated plan. Unless that fails, the resource returns to the lane of its kind, and
+    /// the result is `None`. Otherwise the result is the plan with the problem.
     async fn move_replicas(&mut self, item: &mut Item, plan: &Plan) -> Result<Option<Plan>, Problem> {
         let is_moving = plan.steps.values().any(|step| step.problem.is_none() && step.moves_replicas());
         if let Some(document) = item.document.clone().filter(|_| is_moving) {
@@ -120,6 +134,7 @@ impl Worker<'_> {
         if let Some(problem) = objects.iter().find_map(|id| step_of(id)?.problem.as_ref()) {
             return Err(Failure::of_cluster(problem));
         }
+        // An unmanaged resource was in the plan only to release its object.
         if item.task.resource.state != State::Managed {
             return Ok(());
         }
@@ -143,19 +158,25 @@ impl Worker<'_> {
                 // A task can fail at any time, and most often soon after a change.
                 item.next = Next::Retry;
                 let connect = self.cluster.connect.as_ref().expect("connectors are watched only with a Connect URL");
+                // This adds the connector's state to the status, and restarts a failed one if `autoRestart` allows
+                // that.
                 connectors::observe(connect, &document.id.name, connector, &item.json["status"], outcome).await?;
             }
         }
         Ok(())
     }
 
+    /// Creates the Events of an item, and updates its resource's status if that differs. A failed update schedules a
+    /// retry.
     async fn write_status(&self, item: &mut Item) {
         let resource = &item.task.resource;
         for change in &item.outcome.changes {
-            self.term.api.report(&item.json, false, "Applied", change).await;
+            let is_warning = false;
+            self.term.api.report(&item.json, is_warning, "Applied", change).await;
         }
         let status = item.outcome.status(resource.kind, &item.json, crate::now());
-        // The known status can lack the operator's last update, if that was a moment ago.
+        // The known status can lack the operator's last update, if that was a moment ago. Then an equal status is
+        // written anyway.
         let may_be_stale = item.task.is_changed || self.lane == Lane::Moves;
         let has_outcome = resource.state != State::Deleting && item.next != Next::Again;
         if !has_outcome || (status == item.json["status"] && !may_be_stale) {
@@ -165,7 +186,8 @@ impl Worker<'_> {
         let title = format!("{} {}", resource.kind.resource_kind(), resource.name);
         if let Verdict::Failed(failure) = &item.outcome.verdict {
             warn!("{title} is not ready: {}", failure.message);
-            self.term.api.report(&item.json, true, failure.reason, &failure.message).await;
+            let is_warning = true;
+            self.term.api.report(&item.json, is_warning, failure.reason, &failure.message).await;
         }
         for warning in item.outcome.warnings.iter() {
             warn!("{title}: {warning}");
@@ -180,8 +202,10 @@ impl Worker<'_> {
         match self.term.api.write(Method::PATCH, &url, &patch).await {
             Err(error) if !error.is_not_found() => {
                 warn!("cannot update the status of {title}: {error}");
+                // A move keeps its lane, and its task writes the status again.
                 item.next = if item.next == Next::Move { Next::Move } else { Next::Retry };
             }
+            // 404 means that the resource has been deleted meanwhile.
             _ => {}
         }
     }
@@ -189,6 +213,7 @@ impl Worker<'_> {
 
 /// Decides whether a resource goes into the plan, and reads a user's Secret.
 async fn prepare(item: &mut Item, secrets: &Secrets<'_>) -> Result<(), Failure> {
+    // A rival is another resource that manages the same topic.
     let Task { resource, rival, .. } = &item.task;
     match resource.state {
         State::Managed => {}
@@ -199,6 +224,7 @@ async fn prepare(item: &mut Item, secrets: &Secrets<'_>) -> Result<(), Failure> 
         }
         State::Unmanaged => {
             item.outcome.verdict = Verdict::Unmanaged;
+            // A null removes the field from the status.
             item.outcome.set("topicName", Value::Null);
             item.outcome.set("topicId", Value::Null);
             // Its step releases the ownership, unless another resource has the topic.
@@ -232,6 +258,8 @@ async fn write_secret(item: &mut Item, plan: &mut Plan, secrets: &mut Secrets<'_
     };
     if plan.steps[id].problem.is_none() {
         let Err(failure) = secrets.write(draft, user, &item.json, &mut item.outcome).await else { return };
+        // The Secret could not be written, so the user is not applied, and the ownership that `accept` has recorded is
+        // taken back.
         let step = plan.steps.remove(id).expect("each document has a step");
         if let Err(problem) = cluster.withdraw(id, &step).await {
             warn!("cannot give up {id}: {}", problem.message);
@@ -239,11 +267,13 @@ async fn write_secret(item: &mut Item, plan: &mut Plan, secrets: &mut Secrets<'_
         item.document = None;
         item.fail(failure);
     }
+    // The new principal is not applied, so the former one must keep working.
     if let Some(former) = former {
         plan.steps.remove(&former);
     }
 }
 
+/// Parses a resource. `is_truncated` finds the marker that has replaced a value which was too deep to read.
 fn read(resource: &Value) -> Result<Document, Failure> {
     if is_truncated(&resource["spec"]) {
         return Err(Failure::new("InvalidResource", "`spec` is nested too deeply; write such a value as a string"));
@@ -254,6 +284,7 @@ fn read(resource: &Value) -> Result<Document, Failure> {
 /// A resource keeps its object for life, and an object has one resource.
 fn check_identity(task: &Task, document: &Document) -> Result<(), Failure> {
     let object = &task.resource.object;
+    // `objects_of` lists the ids that the resource may have: one, or a user's principals with and without TLS.
     if !objects_of(task.resource.kind, object).contains(&document.id) {
         let message = match task.resource.kind {
             Kind::Topic => {
@@ -273,6 +304,8 @@ fn check_identity(task: &Task, document: &Document) -> Result<(), Failure> {
 }
 
 /// The principal that a user had if its authentication has changed to or from TLS.
+/// It is the other one of `User:NAME` and `User:CN=NAME`, whether or not that exists. `None` for the other kinds, and
+/// for a resource that is not managed.
 fn former_principal(item: &Item) -> Option<ObjectId> {
     let resource = &item.task.resource;
     let document = item.document.as_ref().filter(|_| resource.state == State::Managed)?;

@@ -2,6 +2,9 @@
 //!
 //! Both may exist again by now, and the operator may read neither. So it compares the present with what it noted at the
 //! deletion. That needs no timing, and works after a restart too.
+//!
+//! The definition is the CustomResourceDefinition. A claim is the ownership record of a topic, a user or a connector.
+//! The Lease is deleted with its namespace, so its uid identifies the namespace.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,12 +34,13 @@ pub(super) struct Evidence {
     pub(super) time: i64,
     /// The watch has ended early since the deletion.
     pub(super) is_doubted: bool,
-    /// See [`Removal::witness`].
+    /// The uid of another resource of the kind that existed at the deletion. While it exists, the definition is the
+    /// same.
     pub(super) witness: Option<String>,
 }
 
 impl Evidence {
-    /// `None` also for the text of an earlier version, whose age is unknown.
+    /// Parses what `Display` writes. `None` also for the text of an earlier version, whose age is unknown.
     pub(super) fn parse(text: &str) -> Option<Evidence> {
         let [lease_uid, version, resource, time, is_doubted, witness] = Vec::from_iter(text.split(' '))[..] else {
             return None;
@@ -72,10 +76,12 @@ impl Worker<'_> {
         removal: &Removal,
         waiting: Result<&[String], &Error>,
     ) -> Result<Option<&'static str>, Error> {
+        // A release ends only the ownership, so it needs no evidence.
         if removal.is_release {
             return Ok(None);
         }
         let collection = self.term.collection(removal.kind);
+        // `is_selected` returns whether the resource has the cluster's label, or `None` if it does not exist.
         // A watch reports a lost label as a deletion.
         match collection.is_selected(&removal.resource).await? {
             Some(true) => return Ok(Some(EXISTS)),
@@ -89,7 +95,8 @@ impl Worker<'_> {
             return Ok(Some("another resource names it; check that resource's label strimzi.io/cluster"));
         }
 
-        // First the deletions in progress, and then the finished ones, so that none ends unnoticed in between.
+        // The namespace and the definition are checked first for a deletion in progress, and then for a finished one,
+        // so that none ends unnoticed in between.
         self.term.api.check_namespace().await?;
         if !collection.is_defined().await? {
             return Ok(Some("the definition of its resource is being deleted"));
@@ -99,12 +106,17 @@ impl Worker<'_> {
             return Ok(Some("its namespace may have been deleted"));
         }
 
+        // Without a version, a sweep has found the resource missing and no watch has seen the deletion. That suffices
+        // for a user or a connector, but never for a topic.
         let Some(version) = removal.version else {
             return Ok((removal.kind == Kind::Topic).then_some("its deletion has no resource version"));
         };
+        // A resource from before the deletion proves that the definition has survived.
         if collection.has_older_resource(version, removal.witness.as_deref()).await? {
             return Ok(None);
         }
+        // The weaker proof is that the API server can still watch from the deletion's version. It does not count after
+        // a watch has ended early.
         let is_same_definition = !removal.is_doubted && collection.remembers(version).await?;
         Ok((!is_same_definition).then_some("the definition of its resource may have been deleted"))
     }

@@ -1,4 +1,7 @@
 //! The loop of one lane: it takes due work from the inventory, and sleeps when there is none.
+//!
+//! A lane is a class of work with its own worker. A task applies one resource. A sweep looks for owned topics, users
+//! and connectors that have no resource, and a removal deletes or releases one of them.
 
 mod batch;
 mod evidence;
@@ -15,6 +18,7 @@ use crate::Term;
 use crate::inventory::Lane;
 
 pub(crate) struct Worker<'a> {
+    /// The state that the watches and the workers share while this replica holds the Lease.
     term: &'a Term<'a>,
     lane: Lane,
     cluster: &'a mut Cluster,
@@ -25,13 +29,15 @@ impl<'a> Worker<'a> {
         Worker { term, lane, cluster }
     }
 
-    /// It never returns.
+    /// Does the lane's due work in a loop. It never returns.
     pub(crate) async fn run(mut self) {
         let inventory = &self.term.inventory;
         loop {
             if self.lane == Lane::Deletions {
                 self.record_deletions().await;
             }
+            // These kinds have lost all applied resources. Their objects must be recorded as orphaned before a task
+            // writes a status, which would hide that loss.
             let emptied = inventory.borrow().emptied_kinds(self.lane);
             for kind in emptied {
                 self.sweep(kind).await;
@@ -56,12 +62,14 @@ impl<'a> Worker<'a> {
             let changed = pin!(self.term.changed.notified());
             let deadline = inventory.borrow().deadline(self.lane);
             match deadline {
+                // A timeout and a change of the inventory both start the next round.
                 Some(deadline) => drop(timeout_at(deadline, changed).await),
                 None => changed.await,
             }
         }
     }
 
+    /// A request to the planner without documents or removals, for the caller to fill in.
     fn request(&self) -> Request {
         let settings = self.term.settings;
         Request {

@@ -21,13 +21,14 @@ impl Worker<'_> {
         Ok(plan)
     }
 
-    /// Gives the document the topic's current overrides and partitions.
+    /// Gives the document the topic's current overrides and partitions, so that a plan finds only `replicas` changed.
     async fn reduce_to_move(&self, document: &mut Document) -> Result<(), Problem> {
         let Spec::Topic(topic) = &mut document.spec else { return Ok(()) };
         let resources = vec![ConfigResource::topic(document.id.name.as_str())];
         let described = self.cluster.admin().describe_configs(resources, DescribeConfigs::default()).await;
         let entries = described.into_values().next().expect("each resource has a result");
         let entries =
+            // `explain` turns the client's error into a message for the user.
             entries.map_err(|error| Problem { message: (self.cluster.explain)(&error), ..Problem::default() })?;
 
         let min_isr = entries
@@ -38,9 +39,11 @@ impl Worker<'_> {
             entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic && !entry.is_read_only);
         let current = overrides.filter_map(|entry| Some((entry.name, entry.value?))).collect();
         let mut desired = std::mem::replace(&mut topic.config, current);
+        // `None` keeps the topic's number of partitions.
         topic.partitions = None;
 
-        // Fewer replicas can need a lower minimum, which is set before the move.
+        // With fewer replicas than `min.insync.replicas`, writes with `acks=all` would fail. So the resource's own
+        // value for that key, or else the default, is set before the move.
         if min_isr > topic.replicas {
             topic.config.remove(MIN_ISR);
             topic.config.extend(desired.remove_entry(MIN_ISR));

@@ -1,4 +1,8 @@
 //! Removes the objects that have lost their resources. `inventory` and `evidence` have the rules.
+//!
+//! An object is a topic, a user's principal or a connector. Its claim is the operator's ownership record in the
+//! cluster. The claim's `Presence` says whether the resource exists (`Declared`), is gone while the object stays
+//! (`Orphaned`), or was seen being deleted (`Deleted`, with the evidence as text).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +28,11 @@ impl Worker<'_> {
         }
 
         let mut objects = Vec::new();
+        // Without `--delete-topics` a topic stays, so there is no deletion to finish.
         for removal in
             deletions.iter().filter(|deletion| deletion.kind != Kind::Topic || self.term.settings.delete_topics)
         {
+            // Without its resource version, a deletion could not be confirmed later.
             let Some(version) = removal.version else { continue };
             // A resource that has only lost its label still exists.
             if matches!(self.term.collection(removal.kind).is_selected(&removal.resource).await, Ok(Some(_))) {
@@ -40,16 +46,18 @@ impl Worker<'_> {
                 is_doubted: removal.is_doubted,
                 witness: removal.witness.clone(),
             };
+            // A user has two ids: its principals with and without TLS.
             let ids = objects_of(removal.kind, &removal.object);
             objects.extend(ids.into_iter().map(|id| (id, Presence::Deleted(evidence.to_string()))));
         }
+        // After a failure, the inventory returns the same deletions again.
         if self.set_presence(objects).await {
             self.term.inventory.borrow_mut().end_recording(&deletions, Instant::now());
             self.term.notify();
         }
     }
 
-    /// Returns whether it has succeeded.
+    /// Stores each object's presence in its claim. Returns false if that has failed, and logs the failure.
     async fn set_presence(&mut self, objects: Vec<(ObjectId, Presence)>) -> bool {
         if objects.is_empty() {
             return true;
@@ -59,24 +67,31 @@ impl Worker<'_> {
     }
 
     /// Finds the objects whose resources were deleted while this replica did not watch.
+    /// It schedules their removal, or else records them as orphaned.
     pub(super) async fn sweep(&mut self, kind: Kind) {
         let owner = &self.term.settings.owner;
         let mut owned = match self.cluster.claims().await {
             Ok(claims) => claims,
             Err(problem) => return warn!("cannot look for deleted {}: {}", plural(kind), problem.message),
         };
+        // A reservation only keeps a removed user's name from being used again.
         owned.retain(|id, claim| id.kind == kind && claim.owner == *owner && !claim.is_reservation());
-        // A paused resource is in no plan.
+        // A fingerprint is a hash of secrets that an earlier version stored in claims. A plan removes it, but a paused
+        // resource is in no plan.
         if owned.values().any(|claim| claim.has_fingerprint) {
             self.cluster.remove_fingerprints(Some(owner), &Log).await;
         }
 
+        // A sweep never removes an object that is already recorded as orphaned.
         let is_kept = |(_, claim): &(&ObjectId, &Claim)| claim.presence == Presence::Orphaned;
         let kept: BTreeSet<ObjectId> = owned.iter().filter(is_kept).map(|(id, _)| id.clone()).collect();
         let mut orphans = self.resume_deletions(owned).await;
         if kind == Kind::Topic {
             return self.keep_topics(orphans).await;
         }
+
+        // The inventory schedules the removal of the others. It spares them if all resources of the kind were gone at
+        // once.
         let names = orphans.iter().filter(|id| !kept.contains(*id)).map(|id| name_of(id).to_owned()).collect();
         let spared = self.term.inventory.borrow_mut().sweep(kind, names, Instant::now());
         orphans.retain(|id| kept.contains(id) || spared.iter().any(|name| name == name_of(id)));
@@ -88,6 +103,7 @@ impl Worker<'_> {
                 orphans.len()
             );
         }
+        // `end_sweep` lets later sweeps remove objects again, so it must wait until the orphans are recorded.
         if self.set_presence(orphans.into_iter().map(|id| (id, Presence::Orphaned)).collect()).await {
             self.term.inventory.borrow_mut().end_sweep(kind);
         }
@@ -96,15 +112,18 @@ impl Worker<'_> {
     /// Schedules the recorded deletions, and returns the other objects that have no resource.
     async fn resume_deletions(&mut self, owned: BTreeMap<ObjectId, Claim>) -> Vec<ObjectId> {
         let now = crate::now().as_second();
+        // Evidence counts only under the same Lease, and while it is recent.
         let is_valid =
             |evidence: &Evidence| evidence.is_valid(&self.term.lease_uid, self.term.settings.removal_delay, now);
+        // These are the objects whose resources have returned.
         let mut declared = Vec::new();
         let mut orphans = Vec::new();
         for (id, claim) in &owned {
             let mut inventory = self.term.inventory.borrow_mut();
             let evidence = if let Presence::Deleted(text) = &claim.presence { Evidence::parse(text) } else { None };
             if inventory.has_resource(id.kind, name_of(id)) {
-                // A user's resource names only one of its two principals, and a task keeps a transferred other one.
+                // A user's resource names only one of its two principals. If the other was transferred from another
+                // owner and not applied since, a task keeps it as an orphan, and this must not undo that.
                 let has_both =
                     objects_of(id.kind, name_of(id)).iter().any(|other| other != id && owned.contains_key(other));
                 let is_kept = has_both && claim.transfer.is_some() && claim.presence == Presence::Orphaned;
@@ -118,6 +137,7 @@ impl Worker<'_> {
                 orphans.push(id.clone());
             }
         }
+        // After a failure, the next sweep tries again.
         self.set_presence(declared).await;
         orphans
     }
@@ -128,19 +148,24 @@ impl Worker<'_> {
             return self.term.metrics.set_orphaned(0);
         }
 
+        // Without `delete_topics`, the removal of a topic only marks its claim as orphaned.
         let request = Request { removal: manifests::Removal::Only(orphans), ..self.request() };
         let plan = match self.cluster.reconcile(&request, &Log).await {
             Ok(plan) => plan,
             Err(problem) => return warn!("cannot record which topics have no resource: {}", problem.message),
         };
+        // A step writes the claim only if that changes, so each topic is logged once.
         for (id, _) in plan.steps.iter().filter(|(_, step)| matches!(step.ownership, Ownership::Claim(_))) {
             warn!("{id} is kept without a resource; `vltava owners list --orphaned` lists such topics");
         }
+        // A step that releases its claim leaves no orphan.
         self.term.metrics.set_orphaned(plan.steps.values().filter(|step| step.ownership != Ownership::Release).count());
     }
 
+    /// Confirms the due removals and executes them. One that fails stays pending, and is tried again.
     pub(super) async fn remove(&mut self, due: Vec<Removal>) {
         let mut removals = self.confirmed(due).await;
+        // A resource may have returned during the checks.
         removals.retain(|removal| self.term.inventory.borrow().is_pending(removal));
         if removals.is_empty() {
             return;
@@ -151,6 +176,7 @@ impl Worker<'_> {
         for removal in &removals {
             let ids = objects_of(removal.kind, &removal.object);
             if removal.is_release {
+                // An unmanaged document ends the ownership, and leaves the object as it is.
                 documents.extend(ids.into_iter().map(release_of));
             } else {
                 objects.extend(ids);
@@ -172,17 +198,21 @@ impl Worker<'_> {
                 None => self.term.inventory.borrow_mut().end_removal(&removal, Instant::now()),
             }
 
+            // The resource no longer exists, so the Event refers to it by its name alone.
             let kind = removal.kind.resource_kind();
             let metadata = json!({ "name": removal.resource });
             let resource = json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": kind, "metadata": metadata });
             for change in objects.iter().filter_map(|id| change_of(id, plan.steps.get(id)?)) {
-                self.term.api.report(&resource, false, "Applied", &change).await;
+                let is_warning = false;
+                self.term.api.report(&resource, is_warning, "Applied", &change).await;
             }
         }
     }
 
     /// Returns the removals that may be executed now, and ends those whose objects stay.
     async fn confirmed(&mut self, due: Vec<Removal>) -> Vec<Removal> {
+        // `waiting` has the topics of the resources that no operator has applied, whatever their labels. Such a topic
+        // must not be deleted.
         let deletes_topics = self.term.settings.delete_topics && due.iter().any(|removal| removal.kind == Kind::Topic);
         let waiting = if deletes_topics { self.term.collection(Kind::Topic).waiting().await } else { Ok(Vec::new()) };
 
@@ -201,7 +231,9 @@ impl Worker<'_> {
                 Ok(None) => confirmed.push(removal),
                 Ok(Some(reason)) => {
                     info!("{title} is kept: {reason}");
-                    // A user or a connector is removed when its resource goes, unless it is recorded as orphaned.
+                    // A user or a connector whose resource still exists is not recorded as orphaned, so that it is
+                    // removed when the resource goes. A topic's removal can end before it is recorded, because no sweep
+                    // deletes a topic.
                     let has_resource = removal.kind != Kind::Topic && [EXISTS, UNLABELLED].contains(&reason);
                     if removal.kind == Kind::Topic || has_resource {
                         self.term.inventory.borrow_mut().end_removal(&removal, Instant::now());
@@ -210,11 +242,13 @@ impl Worker<'_> {
                         kept.push(removal);
                     }
                 }
+                // The removal stays pending, and is checked again after the delay.
                 Err(error) => warn!("{title} is kept for now: {error}"),
             }
         }
 
-        // Without the record, the next sweep would remove a user or a connector.
+        // A user's or a connector's removal ends only when it is recorded as orphaned. Otherwise the next sweep would
+        // remove it.
         let ids = kept.iter().flat_map(|removal| objects_of(removal.kind, &removal.object));
         if self.set_presence(ids.map(|id| (id, Presence::Orphaned)).collect()).await {
             for removal in kept.iter().filter(|removal| removal.kind != Kind::Topic) {

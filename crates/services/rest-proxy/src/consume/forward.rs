@@ -1,5 +1,7 @@
 //! Requests for an instance of another proxy.
 //!
+//! An instance is a consumer of API v2, and a peer is another proxy. A cursor is the number of a response with records.
+//!
 //! Only this proxy sees whether the caller gets a forwarded read, so it reports that to the instance. It must look at
 //! the connection after the caller's next request has arrived, which may be at any proxy. So it waits for the instance:
 //!
@@ -38,6 +40,7 @@ const FORWARD_TIMEOUT: Duration = MAX_WAIT.saturating_mul(2);
 const OUTCOMES: [(&str, Outcome); 3] =
     [("received", Outcome::Received), ("reset", Outcome::Reset), ("lost", Outcome::Lost)];
 
+/// The route at which peers ask about an instance. `internal` serves it.
 fn internal_path(key: &Key) -> String {
     format!("/vltava/instances/{}/{}", encode_segment(&key.group), encode_segment(&key.name))
 }
@@ -60,8 +63,10 @@ pub(super) async fn locate(call: &Call, key: &Key) -> Result<Option<Peer>> {
     Ok(None)
 }
 
+/// Passes a request for an instance that this proxy lacks to the peer that has it. It fails with 404 if none has.
 pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
     let locations = &call.shared.instances.locations;
+    // A request is forwarded at most once, so it cannot circle between proxies.
     if call.is_forwarded {
         return Err(not_found());
     }
@@ -75,6 +80,7 @@ pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
     let peer = locate(call, key).await?.ok_or_else(not_found)?;
     {
         let mut locations = locations.lock();
+        // The locations are only a cache, so emptying it is enough to bound it.
         if locations.len() >= 10 * call.shared.config.max_instances {
             locations.clear();
         }
@@ -83,7 +89,7 @@ pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
     send(call, key, peer).await?.ok_or_else(not_found)
 }
 
-/// `None` if the peer is gone or does not have the instance.
+/// Sends the request to a peer, and copies its response. `None` if the peer is gone or does not have the instance.
 async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
     let path = call.parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = call.shared.request_to(&peer, &call.who, call.parts.method.clone(), path)?;
@@ -92,6 +98,7 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
             request = request.header(name, value);
         }
     }
+    // A read's response passes through this proxy's memory, so it must fit this proxy's budget too.
     if call.parts.method == Method::GET {
         call.shared.budget.check()?;
         request = request.header(PAGE_BYTES, call.shared.budget.page_bytes());
@@ -101,6 +108,7 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
         return Ok(None);
     };
 
+    // The response is charged by its announced length while it arrives.
     let mut charge = call.shared.budget.reader_charge();
     charge.set(received.content_length().unwrap_or(0).min(call.shared.config.memory_bytes as u64) as usize);
     let body = http_client::read_body(&mut received, call.shared.config.memory_bytes).await;
@@ -123,6 +131,8 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
     if let Some(cursor) =
         received.headers().get(NEEDS_REPORT).and_then(|header| header.to_str().ok()?.parse::<u64>().ok())
     {
+        // With the tracker in the response, the HTTP server records in `delivery` whether the caller's connection takes
+        // it.
         let delivery = Delivery::default();
         response.extensions_mut().insert(delivery.tracker());
         let path = format!("{}?read={cursor}", internal_path(key));
@@ -132,7 +142,8 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
     Ok(Some(response))
 }
 
-/// Without a report, the instance counts the response as lost.
+/// Waits until the instance needs the outcome of a forwarded read, and then reports it. Without a report, the instance
+/// counts the response as lost. The result only serves `?`: `None` means that no report was made.
 async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, delivery: Delivery) -> Option<()> {
     let post = async |path: &str, timeout| {
         let request = shared.request_to(&peer, &who, Method::POST, path).ok()?;
@@ -140,11 +151,13 @@ async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, deliver
     };
     loop {
         match post(&path, FORWARD_TIMEOUT).await? {
+            // The peer's wait has timed out before the caller's next request came.
             StatusCode::ACCEPTED => {}
             StatusCode::NO_CONTENT => break,
             _ => return None,
         }
     }
+    // This decides from the state of the caller's connection whether the response has arrived.
     let outcome = delivery.settle(SETTLE_TIMEOUT).await;
     let (name, _) = OUTCOMES.iter().find(|(_, known)| *known == outcome)?;
     post(&format!("{path}&outcome={name}"), FORWARD_TIMEOUT).await.map(drop)
@@ -153,6 +166,7 @@ async fn report(shared: Arc<Shared>, who: Who, peer: Peer, path: String, deliver
 /// A peer asks whether this proxy has an instance, waits until the outcome of a read is needed, or reports it.
 pub(crate) async fn internal(call: Call) -> Result<Response> {
     let instance = call.shared.instances.own.lock().get(&Key::of(&call)).cloned();
+    // Only a peer may use this route.
     let instance = instance.filter(|_| call.is_forwarded).ok_or_else(not_found)?;
     // An instance that is closing cannot be found, but still needs the outcome of its last read.
     let Some(cursor) = call.query.number::<u64>("read")? else {
@@ -161,10 +175,11 @@ pub(crate) async fn internal(call: Call) -> Result<Response> {
     let find = |sent: &Sent| (sent.cursor == cursor).then(|| (sent.delivery.clone(), sent.is_due.clone()));
     let found = instance.last_response.lock().as_ref().and_then(find);
     let (delivery, is_due) = found.ok_or_else(|| Code::NotFound.with("the read has been settled"))?;
-    // The wait also ends when the instance is dropped.
+    // The wait below must also end when the instance is dropped, so this request must not keep it alive.
     drop(instance);
     match OUTCOMES.iter().find(|(name, _)| call.query.get("outcome") == Some(name)) {
         Some((_, outcome)) => delivery.report(*outcome),
+        // Without an outcome, the peer waits for `is_due`, which is cancelled when the instance needs the report.
         None if timeout(MAX_WAIT, is_due.cancelled()).await.is_err() => return Ok(StatusCode::ACCEPTED.into_response()),
         None => {}
     }

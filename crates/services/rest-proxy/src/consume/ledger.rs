@@ -5,6 +5,9 @@
 //!  offsets ─▶   received   │   unconfirmed   │   buffered   │   not fetched
 //!                          ▲ commit point                   ▲ the consumer's position
 //! ```
+//!
+//! An instance is a consumer of API v2. The records of its last response are unconfirmed until a later request shows
+//! that the caller has received them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -56,24 +59,28 @@ impl Ledger {
         let mut records = self.buffer.drain(..count).peekable();
         while let Some(record) = records.next() {
             // Only the last record of a run in one partition matters, so the others need no lookup.
-            let first = (record.offset, record.timestamp_ms);
+            let first_record = (record.offset, record.timestamp_ms);
             let mut next = record.offset + 1;
             while let Some(later) = records.next_if(|later| later.partition == record.partition && later.offset >= next)
             {
                 next = later.offset + 1;
             }
-            let start = Progress { first, next, committed: None, is_lost: false };
+            let start = Progress { first: first_record, next, committed: None, is_lost: false };
             self.progress.entry(record.partition.clone()).or_insert(start).next = next;
 
-            // Offsets start again after a truncation, and in a recreated topic.
-            let first = self.unconfirmed.entry(record.partition).or_insert(record.offset);
-            *first = record.offset.min(*first);
+            // Offsets start again after a truncation, and in a recreated topic, so a later record can have the lowest
+            // one.
+            let lowest = self.unconfirmed.entry(record.partition).or_insert(record.offset);
+            *lowest = record.offset.min(*lowest);
         }
     }
 
     /// Lowers the consumer's positions to the commit points.
+    /// It leaves out the revoked and the lost partitions, whose positions say nothing about what the caller has
+    /// received.
     pub(super) fn commit_points(&self, mut positions: Offsets) -> Offsets {
         positions.retain(|partition, _| !self.revoked.contains(partition) && !self.is_lost(partition));
+        // `planted` is a deliberate bug that only tests turn on.
         let unconfirmed = self.unconfirmed.iter().filter(|_| !types::canary::planted("proxy-commits-unconfirmed"));
         for (partition, offset) in lowest_offsets(&self.buffer).iter().chain(unconfirmed) {
             if let Some(position) = positions.get_mut(partition).filter(|position| *offset < position.offset) {
@@ -109,6 +116,7 @@ impl Ledger {
         offsets
     }
 
+    /// Notes that the group has accepted these offsets.
     pub(super) fn note_commit(&mut self, offsets: &Offsets) {
         for (partition, committed) in offsets {
             if let Some(progress) = self.progress.get_mut(partition) {
@@ -125,11 +133,12 @@ impl Ledger {
                 progress.next = *offset;
             }
         }
+        // The consumer may not have a lost partition. If it gets that back, it continues at `next`.
         offsets.retain(|partition, _| !self.is_lost(partition));
         offsets
     }
 
-    /// For partitions whose position is about to be set.
+    /// Drops the buffered and the unconfirmed records of partitions whose position is about to be set to these offsets.
     pub(super) fn seek(&mut self, offsets: &BTreeMap<TopicPartition, i64>) {
         self.buffer.retain(|record| !offsets.contains_key(&record.partition));
         for (partition, offset) in offsets {
@@ -141,7 +150,7 @@ impl Ledger {
         }
     }
 
-    /// For partitions that are no longer assigned.
+    /// Drops everything about partitions that are no longer assigned.
     pub(super) fn forget(&mut self, is_gone: impl Fn(&TopicPartition) -> bool) {
         self.buffer.retain(|record| !is_gone(&record.partition));
         self.unconfirmed.retain(|partition, _| !is_gone(partition));
@@ -152,10 +161,13 @@ impl Ledger {
 /// Keeps a ledger in step with the assignment. The consumer itself never commits, because it knows only its positions.
 pub(super) struct Listener {
     pub(super) ledger: Arc<Mutex<Ledger>>,
+    /// Whether commits are automatic.
     pub(super) commits: bool,
 }
 
 impl RebalanceListener for Listener {
+    /// Returns the offsets that the consumer commits before it gives these partitions up. There are none without
+    /// automatic commits.
     fn revoked(&mut self, partitions: &[TopicPartition], positions: &BTreeMap<TopicPartition, i64>) -> Offsets {
         let positions = positions.iter().filter(|_| self.commits);
         let positions = positions.map(|(partition, offset)| (partition.clone(), CommittedOffset::new(*offset)));
@@ -167,7 +179,8 @@ impl RebalanceListener for Listener {
         points
     }
 
-    /// These are all partitions of the instance. It may get them back before another member has read them.
+    /// The group has dropped the instance, and these are all its partitions. Their progress stays, because it may get
+    /// them back before another member has read them.
     fn lost(&mut self, partitions: &[TopicPartition]) {
         let mut ledger = self.ledger.lock();
         ledger.buffer.clear();

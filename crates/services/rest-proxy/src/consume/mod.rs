@@ -1,4 +1,8 @@
 //! The consumer instances of API v2: their registry, and the routes that pass requests to their tasks.
+//!
+//! An instance is a Kafka consumer that a caller drives with HTTP requests. A read's response with records has a
+//! number, its cursor. A later request confirms that response by returning the cursor, or else by its arrival. A peer
+//! is another proxy.
 
 pub(crate) mod forward;
 mod ledger;
@@ -54,17 +58,22 @@ impl Key {
     }
 }
 
+/// What requests hold of an instance. Its task owns the consumer.
 struct Instance {
     format: Format,
     read_timeout: Duration,
     min_bytes: usize,
+    /// The consumer's password or token, which each request renews.
     login: Login,
     commands: mpsc::Sender<Command>,
     last_response: LastResponse,
+    /// Passes a DELETE to the task, and the result of the last commit back.
     deletion: Arc<Mutex<Deletion>>,
     /// Cancels the newest read.
     newest_read: Mutex<CancellationToken>,
+    /// Cancelled to make the task finish.
     closing: CancellationToken,
+    /// Cancelled when the task has finished.
     closed: CancellationToken,
 }
 
@@ -89,6 +98,7 @@ fn not_found() -> Error {
     Code::NoInstance.with("the consumer instance does not exist or has expired; create it again")
 }
 
+/// The body of a request that creates an instance. `Loose` also accepts a scalar in quotes, or without them.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Creation {
@@ -110,6 +120,7 @@ struct Creation {
 }
 
 impl Creation {
+    /// Overrides the consumer's settings with those that the request gives.
     fn apply(&self, config: &mut ConsumerConfig) -> Result<()> {
         if self.strimzi_auto_commit.is_some() {
             return Err(Code::InvalidConsumerConfig.with(
@@ -118,6 +129,8 @@ impl Creation {
                  last processed record, and use auto.commit.enable",
             ));
         }
+        // The client's own parser validates the two values. It requires `bootstrap.servers`, so that gets a
+        // placeholder.
         let given = [
             ("bootstrap.servers", Some("unused:1")),
             ("auto.offset.reset", self.offset_reset.as_deref()),
@@ -131,6 +144,7 @@ impl Creation {
     }
 }
 
+/// Creates an instance, starts its task, and returns its name and its URL.
 pub(crate) async fn create(call: Call) -> Result<Response> {
     let shared = &call.shared;
     let group = call.parameter(0);
@@ -147,6 +161,8 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     let clients = call.clients()?;
     // A caller without access must not use up the instances. The brokers decide, because they may know more super users.
     if !call.who.caller.may(Operation::Read, Resource::group(group)) {
+        // The lookup is only a probe, for a partition that need not exist. It fails if the brokers deny access to the
+        // group.
         clients.admin.list_group_offsets(group, Some(&[TopicPartition::new("-", 0)])).await?;
     }
 
@@ -174,6 +190,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     });
 
     let name_taken = || Code::NameTaken.with("the group already has an instance with this name");
+    // Peers can find this proxy for as long as `membership` is held.
     let membership = shared.join_peers().await;
     {
         let mut own = shared.instances.own.lock();
@@ -192,6 +209,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
             instance.closing.clone(),
         )?;
         own.insert(key.clone(), instance.clone());
+        // Dropping this cancels `closed` and gives up the membership, even if the task is aborted.
         let held = (shared.clone(), key.clone(), instance.closed.clone().drop_guard(), membership);
         shared.spawn(async move {
             task.run(received).await;
@@ -201,11 +219,12 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     }
 
     // Each proxy registers before it asks the others, so two requests for one name cannot both succeed.
-    let abandoned = instance.closing.clone().drop_guard();
+    // The guard closes the instance if this request fails or is cancelled. A random name needs no check.
+    let close_on_failure = instance.closing.clone().drop_guard();
     if given_name.is_some() && forward::locate(&call, &key).await?.is_some() {
         return Err(name_taken());
     }
-    abandoned.disarm();
+    close_on_failure.disarm();
 
     let url =
         format!("{}/consumers/{}/instances/{}", call.base_url(), encode_segment(group), encode_segment(&key.name));
@@ -225,6 +244,8 @@ macro_rules! own_instance {
 }
 
 impl Instance {
+    /// Gives the consumer the request's credentials. If its own have expired and cannot be replaced, this closes the
+    /// instance.
     async fn for_request(self: Arc<Self>, call: &Call) -> Result<Arc<Instance>> {
         let Err(error) = self.login.renew(&call.shared, &call.who).await else { return Ok(self) };
         // A 401 would blame the request's credentials, which are valid.
@@ -233,8 +254,10 @@ impl Instance {
             .with(format_args!("the instance's credentials have expired; create it again: {}", error.message)))
     }
 
+    /// Sends the task a command that is built around the channel for its result, and waits for that result.
     async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<Result<T>>) -> Command) -> Result<T> {
         let (reply, result) = oneshot::channel();
+        // If the task has ended, the command is dropped with `reply`, and the wait below fails.
         if let Err(mpsc::error::TrySendError::Full(_)) = self.commands.try_send(command(reply)) {
             return Err(Code::AtLimit.with(format_args!("{MAX_WAITING} requests are waiting for this instance")));
         }
@@ -249,6 +272,7 @@ async fn act(call: Call, parse: fn(&Call) -> Result<Action>) -> Result<Response>
     instance.request(|reply| Command::Change(action, reply)).await?.map_or_else(no_content, |body| call.ok(&body))
 }
 
+/// Closes the instance and waits for that. It fails if the last automatic commit has failed.
 pub(crate) async fn delete(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
     instance.deletion.lock().arrival = Some(arrival(&call)?);
@@ -258,6 +282,7 @@ pub(crate) async fn delete(call: Call) -> Result<Response> {
     failure.map_or_else(no_content, Err)
 }
 
+/// Serves a read: it confirms the previous response, and returns the next records.
 pub(crate) async fn records(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
     call.require_endpoint(instance.format)?;
@@ -285,38 +310,46 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
     };
 
     let deadline = Instant::now() + read.timeout;
+    // This read takes the place of the previous one, which its caller has probably given up.
     std::mem::replace(&mut *instance.newest_read.lock(), read.superseded.clone()).cancel();
     let page = match instance.request(|reply| Command::Read(read, reply)).await? {
         Some(page) => page,
         None => {
-            // Otherwise two threads that read one instance would end each other's reads in a busy loop.
+            // A newer read has replaced this one. It still waits for its timeout, because otherwise two threads that
+            // read one instance would end each other's reads in a busy loop.
             instance.closing.run_until_cancelled(sleep_until(deadline)).await;
             Page { body: "[]".into(), cursor: None, tracker: None }
         }
     };
 
+    // A page without a cursor has no records. If a broker rejects the credentials, that is the reason.
     if let Some(error) = instance.login.rejection().filter(|_| page.cursor.is_none()) {
         return Err(error);
     }
 
     let mut response = response(StatusCode::OK, media_type, page.body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // An empty page repeats the caller's cursor, so the caller can always send the last header back.
     response.headers_mut().insert(CURSOR, page.cursor.or(arrival.cursor).unwrap_or(0).into());
+    // The HTTP server reports to the tracker whether the connection has taken the response.
     if let Some(tracker) = page.tracker {
         response.extensions_mut().insert(tracker);
     }
+    // Without a cursor, only the forwarding proxy can see whether the response arrives.
     if let Some(cursor) = page.cursor.filter(|_| call.is_forwarded && arrival.cursor.is_none()) {
         response.headers_mut().insert(forward::NEEDS_REPORT, cursor.into());
     }
     Ok(response)
 }
 
+/// The evidence that a request gives about the previous response: when it arrived, and its cursor.
 fn arrival(call: &Call) -> Result<Arrival> {
     Ok(Arrival { at: call.arrived_at, cursor: call.query.number("cursor")? })
 }
 
 /// The first type in `Accept` that fits the instance. As in Confluent's proxy, the formats with a schema fit each other.
 fn accepted_type(call: &Call, format: Format) -> Result<&'static str> {
+    // Avro stands for all formats with a schema in the comparison.
     let kind = |format| if let Format::Schema(_) = format { Format::Schema(SchemaType::Avro) } else { format };
     let fitting = |name: &str| match name {
         "*/*" | "application/*" => Some(format.media_type()),
@@ -362,6 +395,7 @@ struct Positions {
 }
 
 impl Entry {
+    /// The entry's partition. It fails unless the caller may read the topic.
     fn partition(&self, call: &Call) -> Result<TopicPartition> {
         require_read(call, &self.topic)?;
         match self.partition.0 {
@@ -395,7 +429,7 @@ pub(crate) async fn subscribe(call: Call) -> Result<Response> {
                 Mode::Topics(topics)
             }
             Subscription { topics: None, topic_pattern: Some(pattern) } => {
-                // The pattern matches whatever the proxy can see.
+                // The pattern matches whatever the proxy can see, so the caller needs Read on all topics.
                 call.who.require(Operation::Read, Resource::topic("*"))?;
                 Mode::Pattern(pattern)
             }
@@ -427,6 +461,7 @@ pub(crate) async fn assignment(call: Call) -> Result<Response> {
     act(call, |_| Ok(Action::Assignment)).await
 }
 
+/// Commits the offsets in the body. Without any, it commits the records that the caller has received.
 pub(crate) async fn commit(call: Call) -> Result<Response> {
     act(call, |call| {
         let Some(entries) = call.optional_json::<Positions>()?.and_then(|positions| positions.offsets) else {
@@ -450,6 +485,7 @@ pub(crate) async fn committed(call: Call) -> Result<Response> {
     .await
 }
 
+/// Seeks to offsets and to times. For a partition that has both, the time counts.
 pub(crate) async fn seek(call: Call) -> Result<Response> {
     act(call, |call| {
         let positions: Positions = call.json()?;

@@ -2,6 +2,9 @@
 //!
 //! A cursor is exact, because only the response contains it. Without one, the evidence is that the caller is back and
 //! that the connection shows no loss. The proxy that wrote the response to the caller reports on that connection.
+//!
+//! An instance is a consumer of API v2, and a peer is another proxy. The cursor is the number of a response, which the
+//! caller may return with its next request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +28,10 @@ pub(super) struct Arrival {
     pub(super) cursor: Option<u64>,
 }
 
+/// A response that has not been confirmed yet.
 pub(super) struct Sent {
     pub(super) cursor: u64,
+    /// What is known of the connection that carries it.
     pub(super) delivery: Delivery,
     /// Cancelled when the outcome is needed, or will never be. The peer waits for this before it reports.
     pub(super) is_due: CancellationToken,
@@ -35,6 +40,7 @@ pub(super) struct Sent {
 }
 
 impl Sent {
+    /// `is_forwarded` means that a peer writes the response to the caller.
     pub(super) fn new(cursor: u64, is_forwarded: bool) -> Sent {
         let timeout = if is_forwarded { REPORT_TIMEOUT } else { SETTLE_TIMEOUT };
         Sent { cursor, delivery: Delivery::default(), is_due: CancellationToken::new(), at: Instant::now(), timeout }
@@ -45,7 +51,9 @@ impl Sent {
         arrival.cursor.map_or(arrival.at >= self.at, |cursor| cursor == self.cursor)
     }
 
-    /// `Received`, `Reset` or `Lost`.
+    /// Decides what has become of the response, given the caller's next request: `Received`, `Lost`, or `Reset` if the
+    /// caller has reset the connection and may have it. The future does not borrow `self`, so no lock is held while it
+    /// waits.
     pub(super) fn outcome(&self, arrival: Arrival) -> impl Future<Output = Outcome> + use<> {
         self.is_due.cancel();
         let may_be_received = self.may_be_confirmed_by(arrival);

@@ -1,5 +1,9 @@
 //! The task of an instance. It runs one request at a time, and polls between requests, so that it follows rebalances.
 //! While a response is unconfirmed it does not, so a rebalance waits for the caller.
+//!
+//! An instance is a consumer of API v2. A response with records has a number, its cursor, and is unconfirmed until a
+//! later request shows that the caller has it. That evidence is the request's `Arrival`: its time and its cursor. The
+//! ledger holds the polled and the unconfirmed records, which no commit may pass.
 
 mod commit;
 
@@ -122,14 +126,17 @@ pub(super) struct Task {
     /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
     cursor: u64,
     requires_cursor: bool,
+    /// Charges the buffered records to the memory budget, and drops them when they are too old or too many.
     prefetch: Prefetch,
     /// Whether a newer read has replaced the last one. The next may be replaced too, so it does not wait for more records.
     was_superseded: bool,
+    /// How many responses in a row were sent again after a reset connection.
     resets: u32,
     /// An error of a poll that no read has returned yet.
     failure: Option<ConsumerError>,
     /// `None` without automatic commits.
     commit_interval: Option<Duration>,
+    /// The offsets of the last automatic commit.
     committed: Offsets,
     closing: CancellationToken,
 }
@@ -143,7 +150,9 @@ impl Task {
         deletion: Arc<Mutex<Deletion>>,
         closing: CancellationToken,
     ) -> Result<Task> {
+        // The task makes the automatic commits, because the consumer would also commit records that the caller lacks.
         let commits = std::mem::take(&mut config.auto_commit);
+        // The lower bound keeps an interval of 0 from occupying the loop in `run`.
         let commit_interval = commits.then_some(config.auto_commit_interval.max(LINGER));
         let mut consumer = Consumer::new(config).map_err(|error| Code::InvalidConsumerConfig.with(error))?;
         let ledger = Arc::<Mutex<Ledger>>::default();
@@ -158,7 +167,7 @@ impl Task {
             ledger,
             last_response,
             deletion,
-            // JavaScript's numbers have 53 bits.
+            // JavaScript's numbers have 53 bits. Starting with at most 52 leaves room to count.
             cursor: Random::system().next_u64() >> 12,
             was_superseded: false,
             resets: 0,
@@ -191,11 +200,13 @@ impl Task {
                     expiry = Instant::now() + self.shared.config.instance_timeout;
                 }
                 () = sleep_until(expiry) => break,
+                // The next round drops the buffered records.
                 () = prefetch_expired => {}
                 () = self.follow_group() => {}
             }
         }
 
+        // This fails the waiting requests. After a DELETE, its request waits for the result of the last commit.
         drop(commands);
         let delete_arrival = self.deletion.lock().arrival.take();
         if let Some(arrival) = delete_arrival {
@@ -209,30 +220,37 @@ impl Task {
         }
     }
 
-    /// A caller that has left gets no result.
+    /// Runs one command and sends its result. A caller that has left gets no result.
     async fn serve(&mut self, command: Command) {
         match command {
             Command::Read(_, reply) if reply.is_closed() => {}
             Command::Read(read, mut reply) => {
                 let page = self.read(&read, &mut reply).await;
                 self.was_superseded = matches!(page, Ok(None));
+                // The caller is still reading, so the buffered records are kept longer.
                 self.prefetch.renew();
+                // The caller left before it got a page with records, so the next read must return them again.
                 if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page)
                     && let Some(sent) = self.last_response.lock().as_ref()
                 {
                     sent.delivery.report(Outcome::Lost);
                 }
             }
+            // The box keeps this large future out of the task's own.
             Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),
         }
     }
 
     /// Polls with all partitions paused. A new partition is not paused yet, so it can add one poll to the buffer.
     async fn follow_group(&mut self) {
-        // A poll would buffer the response without returning, and so without a charge.
+        // A fetch in flight is received first. A poll would buffer its response without returning, and so without a
+        // charge to the memory budget.
         let poll_timeout = match timeout(FETCH_TIMEOUT, self.consumer.receive_fetch()).await {
+            // A response was buffered, and `run` charges it.
             Ok(true) => return,
+            // No fetch is in flight, so the poll can last until `run` cancels it.
             Ok(false) => Duration::from_hours(1),
+            // The fetch is still in flight, so the poll only looks at the group.
             Err(_) => Duration::ZERO,
         };
         if let Mode::Nothing = self.mode {
@@ -252,13 +270,15 @@ impl Task {
         }
     }
 
+    /// Pauses all partitions, so that a poll follows the group without returning records.
     fn pause(&mut self) {
         let assignment = Vec::from_iter(self.consumer.assignment());
-        // The partitions are assigned.
+        // It fails only for partitions that are not assigned.
         let _ = self.consumer.pause(&assignment);
     }
 
     /// Adds one poll to the buffer, and returns the memory that it takes. It is cancel safe.
+    /// After an error it returns `None`, and keeps the error in `failure` for a read.
     async fn poll(&mut self, timeout: Duration) -> Option<usize> {
         match self.consumer.poll(timeout).await {
             Ok(records) => {
@@ -273,7 +293,7 @@ impl Task {
         }
     }
 
-    /// Once a caller has sent a cursor, it relies on them.
+    /// Rejects a request without a cursor if cursors are required. Once a caller has sent one, it relies on them.
     fn check_cursor(&mut self, arrival: Arrival) -> Result<()> {
         self.requires_cursor |= arrival.cursor.is_some();
         match self.requires_cursor && arrival.cursor.is_none() {
@@ -290,6 +310,8 @@ impl Task {
         let Some(outcome) = self.last_response.lock().as_ref().map(|sent| sent.outcome(arrival)) else { return Ok(()) };
         let outcome = outcome.await;
         *self.last_response.lock() = None;
+        // A reset connection counts as a delivery unless `redeliver.after.reset` is set. `planted` is a deliberate bug
+        // that only tests turn on.
         let is_reset = outcome == Outcome::Reset
             && (self.shared.config.redelivers_after_reset || types::canary::planted("proxy-repeats-after-reset"));
         self.resets = if is_reset { self.resets + 1 } else { 0 };
@@ -314,6 +336,7 @@ impl Task {
 
     /// Confirms the last response before the instance gives up partitions, and commits it if commits are automatic.
     async fn confirm_before_leaving(&mut self, arrival: Arrival) -> Result<()> {
+        // Without evidence, the last response stays unconfirmed and is not committed.
         let has_evidence = arrival.cursor.is_some() || !self.requires_cursor;
         if has_evidence && self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
             // After an error the records stay uncommitted, and are delivered again.
@@ -322,12 +345,16 @@ impl Task {
         if self.commit_interval.is_some() { self.last_commit().await } else { Ok(()) }
     }
 
+    /// Moves the consumer to these offsets. It drops the buffered records and a pending error of those partitions,
+    /// which belong to the old positions.
     fn seek(&mut self, offsets: BTreeMap<TopicPartition, i64>) -> Result<()> {
         self.ledger.lock().seek(&offsets);
         self.failure.take_if(|error| error.partition().is_some_and(|partition| offsets.contains_key(partition)));
         Ok(offsets.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
+    /// Confirms the previous response, waits for records and prints a page. `None` if a newer read has replaced this
+    /// one. `reply` only shows whether the caller has left.
     async fn read(&mut self, read: &Read, reply: &mut oneshot::Sender<Result<Option<Page>>>) -> Result<Option<Page>> {
         self.check_cursor(read.arrival)?;
         if read.superseded.is_cancelled() {
@@ -340,16 +367,19 @@ impl Task {
         }
 
         if !self.ledger.lock().buffer.is_empty() {
-            // A caller that is served from the buffer alone must not hold up a rebalance.
+            // A caller that is served from the buffer alone must not hold up a rebalance, so the consumer is polled
+            // once without waiting.
             self.pause();
             self.poll(Duration::ZERO).now_or_never();
         }
 
+        // A registry client with the request's credentials replaces the earlier one.
         self.printer.schemas = read.schemas.clone().or(self.printer.schemas.take());
         let closing = self.closing.clone();
         let start = Instant::now();
         loop {
-            // The buffer may have records that the caller had received before the instance lost its partitions.
+            // The buffer may have records that the caller had received before the instance lost its partitions. This
+            // skips them. Whether others are delivered again matters only to a commit.
             self.resume_lost().await?;
             self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
             tokio::select! {
@@ -359,11 +389,13 @@ impl Task {
                 () = read.superseded.cancelled() => return Ok(None),
                 () = self.fill_buffer(read, start) => {}
             }
+            // The instance may have lost and regained partitions during the wait, which needs another round.
             if !self.ledger.lock().can_resume() {
                 break;
             }
         }
 
+        // Buffered records go first. The error waits for a read that has none.
         if self.ledger.lock().buffer.is_empty()
             && let Some(error) = self.failure.take()
         {
@@ -374,6 +406,7 @@ impl Task {
             return Err(error.into());
         }
 
+        // The buffer leaves the ledger, because its lock cannot be held while `print` waits for a schema.
         let mut buffer = std::mem::take(&mut self.ledger.lock().buffer);
         let printed = self.print(read, buffer.make_contiguous()).await;
         self.ledger.lock().buffer = buffer;
@@ -381,6 +414,7 @@ impl Task {
             return Ok(None);
         }
 
+        // The printed records become the unconfirmed ones. An error is returned only after the buffer is trimmed.
         let count = printed.as_ref().map_or(0, |(_, count)| *count);
         self.ledger.lock().hand_out(count);
         self.trim_buffer();
@@ -390,6 +424,7 @@ impl Task {
             self.cursor += 1;
             let sent = Sent::new(self.cursor, read.is_forwarded);
             page.cursor = Some(self.cursor);
+            // A cursor makes the tracker needless, and a forwarding proxy tracks its own connection.
             page.tracker = (!read.is_forwarded && !self.requires_cursor).then(|| sent.delivery.tracker());
             *self.last_response.lock() = Some(sent);
             self.shared.monitor.counters.read.add(count);
@@ -397,11 +432,15 @@ impl Task {
         Ok(Some(page))
     }
 
+    /// The size at which a response takes no more records, by the budgets of this proxy and of a forwarding one.
     fn page_bytes(&self, read: &Read) -> usize {
         self.shared.budget.page_bytes().min(read.max_page_bytes)
     }
 
+    /// Polls until the buffer has a page, the read's time is up, or a poll fails. With `min_bytes` buffered, it only
+    /// continues while more records keep coming.
     async fn fill_buffer(&mut self, read: &Read, start: Instant) {
+        // `first_timeout` applies while the buffer is empty.
         let first_timeout = if self.prefetch.has_dropped() { read.timeout.max(REFETCH_TIMEOUT) } else { read.timeout };
         let max_bytes = read.max_bytes.min(self.page_bytes(read));
         let mut bytes: usize = self.ledger.lock().buffer.iter().map(memory).sum();
@@ -416,12 +455,14 @@ impl Task {
             let has_enough = has_records && bytes >= read.min_bytes;
             match self.poll(if has_enough { left.min(LINGER) } else { left }).await {
                 Some(added @ 1..) if charge.grow(added).is_ok() => bytes += added,
+                // The poll was empty or has failed, or the memory budget is full.
                 _ => break,
             }
         }
     }
 
     /// Prints the first record, and then as many as the limits allow. An error ends the page, or fails an empty one.
+    /// Returns the JSON array and the number of records in it.
     async fn print(&mut self, read: &Read, records: &[ConsumerRecord]) -> Result<(Bytes, usize)> {
         let page_bytes = self.page_bytes(read);
         let mut charge = self.shared.budget.reader_charge();
@@ -436,11 +477,13 @@ impl Task {
             }
 
             let start = out.len();
+            // A caller can lose its permission after it has subscribed.
             let mut printed = read.who.require(Operation::Read, Resource::topic(&record.partition.topic));
             if printed.is_ok() {
                 printed = self.printer.print(record, &mut out).await.and_then(|()| charge.grow(out.len() - start));
             }
             match printed {
+                // The printer leaves the object open.
                 Ok(()) => out.extend_from_slice(b"},"),
                 Err(error) if count == 0 && error.is(Code::Undecodable) => return Err(with_remedy(record, &error)),
                 Err(error) if count == 0 => return Err(error),
@@ -461,11 +504,13 @@ impl Task {
     fn trim_buffer(&mut self) {
         let buffer = &mut self.ledger.lock().buffer;
         if buffer.len() > self.shared.config.consumer.max_poll_records {
+            // This empties the buffer, and moves the consumer back so that it fetches the records again.
             unread(&mut self.consumer, buffer);
         }
         buffer.shrink_to(self.shared.config.consumer.max_poll_records);
     }
 
+    /// Runs an action other than a read. Returns the body of the response, or `None` for 204.
     async fn change(&mut self, action: Action) -> Result<Option<Value>> {
         let name = |partition: &TopicPartition| json!({"topic": &*partition.topic, "partition": partition.partition});
         Ok(match action {
@@ -475,7 +520,8 @@ impl Task {
             Action::Subscribe(mode, arrival) => {
                 let committed = self.confirm_before_leaving(arrival).await;
                 self.subscribe(mode).await?;
-                // An error for a new subscription would suggest that it has failed.
+                // Only unsubscribing reports a failed commit. An error for a new subscription would suggest that the
+                // subscription has failed.
                 if self.mode == Mode::Nothing {
                     committed?;
                 }
@@ -495,7 +541,8 @@ impl Task {
             Action::Commit(offsets) => self.commit(Commit::Given(offsets)).await.map(|()| Some(json!([])))?,
             Action::CommitReceived(arrival) => {
                 self.check_cursor(arrival)?;
-                // Otherwise the response may still be on its way, and the next read decides.
+                // A request that cannot confirm the last response leaves it open: it may still be on its way, and the
+                // next read decides.
                 if self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
                     self.confirm(arrival).await?;
                 }
@@ -508,6 +555,7 @@ impl Task {
                 let committed = admin.list_group_offsets(&group, Some(&partitions)).await?;
                 let committed = committed.into_iter().map(|(partition, offset)| Ok((partition, offset?)));
                 let committed = committed.collect::<Result<BTreeMap<_, _>>>()?;
+                // Partitions without a committed offset are left out.
                 let entries = partitions.iter().filter_map(|partition| {
                     let found = committed.get(partition)?.as_ref()?;
                     Some(crate::json::merged(
@@ -520,8 +568,8 @@ impl Task {
         })
     }
 
-    /// A consumer that abandons its first JoinGroup never learns its member id and cannot leave. The group would wait
-    /// for it until the session timeout.
+    /// Waits briefly for the member id before the consumer leaves its group. A consumer that abandons its first
+    /// JoinGroup never learns that id and cannot leave. The group would wait for it until the session timeout.
     async fn until_member_id(&mut self) {
         let deadline = Instant::now() + MEMBER_ID_TIMEOUT;
         let is_classic = self.shared.config.consumer.group_protocol == GroupProtocol::Classic;
@@ -534,6 +582,7 @@ impl Task {
         }
     }
 
+    /// Replaces the subscription or the assignment, or ends it with `Mode::Nothing`.
     async fn subscribe(&mut self, mode: Mode) -> Result<()> {
         self.until_member_id().await;
         let is_other_kind = std::mem::discriminant(&mode) != std::mem::discriminant(&self.mode);
@@ -584,7 +633,8 @@ impl Task {
             for (partition, listed) in admin.list_offsets(std::mem::take(&mut lookups), isolation).await {
                 match listed?.offset {
                     Some(offset) => drop(offsets.insert(partition, offset)),
-                    // No record is that recent. The end always has an offset.
+                    // No record is that recent, so the next round looks up the end, which always has an offset. The 0
+                    // is a placeholder that limits each partition to one such round.
                     None if offsets.insert(partition.clone(), 0).is_none() => {
                         lookups.push((partition, OffsetSpec::Latest))
                     }
@@ -596,7 +646,8 @@ impl Task {
     }
 }
 
-/// Every read fails at an undecodable record until the caller seeks past it.
+/// Adds to a decoding error how to skip the record. Every read fails at an undecodable record until the caller seeks
+/// past it.
 fn with_remedy(record: &ConsumerRecord, error: &Error) -> Error {
     let partition = &record.partition;
     let next = json!({"topic": &*partition.topic, "partition": partition.partition, "offset": record.offset + 1});

@@ -45,12 +45,13 @@ struct Header {
 }
 
 impl Draft {
-    /// `text` is a JSON array of headers.
+    /// Adds the headers in `text`, a JSON array, and appends their decoded values to `buffer`.
     fn add_headers(&mut self, text: &str, buffer: &mut Vec<u8>) -> Result<()> {
         let mut scanner = crate::json::scanner(text);
         if scanner.peek() != Some(b'[') {
             return Err(Code::BadRequest.with("`headers` must be an array"));
         }
+        // `open` and `more` return whether another element follows, and `skip` returns the text of one.
         let mut more = scanner.open(b']')?;
         while more {
             if self.headers.len() == MAX_HEADERS {
@@ -95,12 +96,17 @@ fn append(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) 
 struct InFlight {
     clients: Arc<Clients>,
     monitor: Arc<Monitor>,
+    /// For each record in order, its pending delivery or the reason why it was not sent.
     results: VecDeque<Result<Delivery>>,
-    /// It lasts until the producer has finished with the records, even if the caller has left.
+    /// The records' part of the memory budget. It lasts until the producer has finished with them, even if the caller
+    /// has left.
     charge: Charge,
-    /// The producer waits for `max.block.ms` before these two errors, so later records do not try again.
+    /// An error that concerns all records, such as a full buffer or missing metadata. The producer waits for
+    /// `max.block.ms` before it returns one, so later records do not try again.
     failure: Option<Error>,
+    /// The topic's number of partitions, once a record has named one that does not exist.
     partitions: Option<usize>,
+    /// The number of stored records, which is added to the metric on drop.
     written: usize,
 }
 
@@ -118,9 +124,11 @@ impl InFlight {
             let plain = drafts.iter().take_while(|draft| draft.headers.is_empty() && self.failure.is_none());
             let records = plain.map(|draft| draft.without_headers(topic, timestamp_ms, buffer));
             let sent = self.clients.producer.try_send_each(records, |delivery| self.results.push_back(Ok(delivery)));
+            // The next draft has headers or fits into no open batch, so it takes the path that can wait.
             let Some((draft, rest)) = drafts[sent..].split_first() else { return Ok(()) };
             // The future is large, and a waiting request should not have its size.
             match Box::pin(self.send(topic, draft, timestamp_ms, buffer)).await {
+                // Nothing has been sent, so the caller can safely repeat the whole request after a 429.
                 Err(error) if error.is(Code::AtLimit) && self.results.is_empty() => return Err(error),
                 result => self.results.push_back(result),
             }
@@ -128,6 +136,8 @@ impl InFlight {
         }
     }
 
+    /// Gives one record to the producer, and returns its pending delivery. A record for a partition that does not exist
+    /// fails without the producer's wait for metadata.
     async fn send(&mut self, topic: &str, draft: &Draft, timestamp_ms: i64, buffer: &[u8]) -> Result<Delivery> {
         if let Some(error) = &self.failure {
             return Err(error.clone());
@@ -135,6 +145,7 @@ impl InFlight {
         if let (Some(partition), None) = (draft.partition, self.partitions) {
             match self.clients.producer.partitions_for(topic).await {
                 Ok(count) if (partition as usize) < count => {}
+                // The producer's metadata may be out of date, so a broker is asked.
                 Ok(_) => self.partitions = Box::pin(self.count_without(topic, partition)).await,
                 Err(error) => return Err(Box::pin(self.not_sent(topic, error)).await),
             }
@@ -153,31 +164,37 @@ impl InFlight {
     }
 
     /// The number of the topic's partitions, if this one is not among them. The producer would wait for it to appear.
+    /// `None` if it exists, or if the lookup fails.
     async fn count_without(&self, topic: &str, partition: i32) -> Option<usize> {
         let count = async || {
             let described = self.clients.admin.describe_topics([topic]).await.into_values().next()?.ok()?;
             Some(described.partitions.len()).filter(|count| partition as usize >= *count)
         };
+        // The partition may be new, so it counts as missing only if a second lookup agrees.
         count().await?;
         tokio::time::sleep(METADATA_LAG).await;
         count().await
     }
 
+    /// Converts the error of a record that the producer did not take, and notes what it means for the later records.
     async fn not_sent(&mut self, topic: &str, cause: SendError) -> Error {
         let error = self.failed(&cause);
         match cause {
             SendError::NoPartition(_) => self.partitions = self.clients.producer.partitions_for(topic).await.ok(),
+            // These concern only this record.
             SendError::TooLarge { .. } | SendError::InvalidTimestamp(_) => {}
             _ => self.failure = Some(error.clone()),
         }
         error
     }
 
+    /// Converts a producer's error, and raises a condition if operators should know of it.
     #[cold]
     fn failed(&self, cause: &SendError) -> Error {
         let error = Error::from(cause);
         match cause {
             SendError::BufferFull(_) => return self.monitor.at_limit("producer.buffer.memory"),
+            // The producer has no transactions, so this is a fatal error. The next request replaces the clients.
             SendError::Transaction(_) => self.clients.is_broken.store(true, Ordering::Relaxed),
             // The cause names a topic, and principals that see the condition may lack the permission to see that name.
             SendError::TimedOut { .. } => self.monitor.failing("deliver records", "deliveries time out"),
@@ -187,7 +204,7 @@ impl InFlight {
         error
     }
 
-    /// Waits for the next result.
+    /// Waits for the next result. `None` after the last.
     async fn next(&mut self) -> Option<Result<RecordMetadata>> {
         let result = match self.results.front_mut()? {
             Ok(delivery) => delivery.await.map_err(|cause| self.failed(&cause)),
@@ -208,6 +225,8 @@ impl Drop for InFlight {
         if self.results.is_empty() {
             return;
         }
+        // The producer still holds records, so a task keeps the clients and the charge until their deliveries end.
+        // Without a runtime, nothing is delivered any more.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let results = std::mem::take(&mut self.results);
         let held = (self.clients.clone(), self.charge.take());

@@ -17,6 +17,8 @@ impl Splitter {
 
     /// Consumes bytes up to the end of an object, and returns their number. `None` if the object continues.
     pub(super) fn find_end(&mut self, bytes: &[u8]) -> Result<Option<usize>> {
+        // The previous piece may have ended inside a string. `skip_string` returns the length of its rest, or 0 outside
+        // one.
         let mut position = self.nesting.skip_string(bytes);
         while let Some(&byte) = bytes.get(position) {
             position += 1;

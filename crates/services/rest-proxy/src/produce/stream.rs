@@ -2,6 +2,9 @@
 //!
 //! A task reads and sends records while the response waits for their results. The task stops reading when the stream
 //! holds its share of memory, or when the budget is full.
+//!
+//! A piece is a part of the request body as it arrives, and can end within a record. A `Charge` is a part of the
+//! proxy's memory budget.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -32,9 +35,11 @@ const GROUP_BYTES: usize = 64 << 10;
 /// Records whose results are written together.
 struct Group {
     in_flight: InFlight,
+    /// For each record, what its result says besides its position.
     summaries: Vec<Summary>,
 }
 
+/// The task that reads the request body.
 struct Reader {
     call: Arc<Call>,
     who: Who,
@@ -43,12 +48,16 @@ struct Reader {
     /// The start of an object whose end has not arrived.
     partial: Vec<u8>,
     partial_charge: Charge,
+    /// The records that have been sent, and not yet passed to the response.
     group: Group,
+    /// One permit for each byte that the stream may hold in groups that wait for their results.
     share: Arc<Semaphore>,
     share_bytes: usize,
     groups: mpsc::UnboundedSender<(Group, Option<OwnedSemaphorePermit>)>,
 }
 
+/// Starts the reading task, and returns a response that streams the results. The second parameter of the path is the
+/// topic.
 pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
     call.require_json()?;
     check_topic(call.parameter(1))?;
@@ -57,6 +66,7 @@ pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
     // Reading before the response starts makes the server send "100 Continue".
     let first = next_piece(&call, &mut body).await?;
     let first = first.ok_or_else(|| Code::InvalidPayload.with("the request needs a body"))?;
+
     let call = Arc::new(call);
     // The semaphore bounds the channel.
     let (groups, results) = mpsc::unbounded_channel();
@@ -73,8 +83,11 @@ pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
         clients,
         groups,
     };
+
+    // The response owns the task, so the task is aborted when the client leaves.
     let task = AbortOnDropHandle::new(tokio::spawn(Box::pin(reader.run(first, body))));
     let stream = futures_util::stream::unfold((call, results, task), async |(call, mut results, task)| {
+        // The group keeps its permits until its results are printed.
         let (group, _share) = results.recv().await?;
         let text = group.results(&call).await;
         Some((Ok::<_, Infallible>(text), (call, results, task)))
@@ -82,6 +95,7 @@ pub(crate) async fn produce(call: Call, mut body: Body) -> Result<Response> {
     Ok(response(StatusCode::OK, JSON, Body::from_stream(stream)))
 }
 
+/// The next piece of the body, or `None` at its end.
 async fn next_piece(call: &Call, body: &mut Body) -> Result<Option<Bytes>> {
     let next = timeout(call.shared.config.http.server.limits.idle_timeout, next_data(body));
     match call.shared.stopping.run_until_cancelled(next).await {
@@ -93,10 +107,12 @@ async fn next_piece(call: &Call, body: &mut Body) -> Result<Option<Bytes>> {
 
 impl Group {
     fn new(call: &Call, clients: &Arc<Clients>) -> Group {
+        // The number of records is not known yet, so no capacity is reserved.
         let in_flight = InFlight::new(clients.clone(), call.shared.monitor.clone(), call.shared.budget.charge(), 0);
         Group { in_flight, summaries: Vec::new() }
     }
 
+    /// Adds an error as the next result.
     fn fail(&mut self, error: Error) {
         // An error is small, and the stream's share limits their number.
         self.in_flight.charge.set(self.in_flight.charge.bytes() + RECORD_BYTES + error.message.len());
@@ -104,6 +120,7 @@ impl Group {
         self.summaries.push(Summary::default());
     }
 
+    /// Waits for the deliveries, and prints one line for each record. The group's charge moves to that text.
     async fn results(mut self, call: &Call) -> Bytes {
         let mut out = Vec::with_capacity(self.summaries.len() * RECORD_BYTES);
         for summary in &self.summaries {
@@ -125,10 +142,11 @@ impl Group {
 }
 
 impl Reader {
-    /// An error that hides the start of the next record is the stream's last result.
+    /// Sends the records of the body, starting with its `first` piece. An error that hides the start of the next record
+    /// is the stream's last result.
     async fn run(mut self, first: Bytes, mut body: Body) {
         let mut next = Ok(Some(first));
-        let last = loop {
+        let fatal_error = loop {
             let read = match next {
                 Ok(Some(piece)) => self.read(&piece).await,
                 Ok(None) if self.splitter.is_between_objects() => return,
@@ -141,11 +159,13 @@ impl Reader {
             self.pass_on().await;
             next = next_piece(&self.call, &mut body).await;
         };
-        self.group.fail(last);
+        self.group.fail(fatal_error);
         self.pass_on().await;
     }
 
+    /// Sends each record that ends in this piece, and keeps the start of an unfinished one in `partial`.
     async fn read(&mut self, mut piece: &[u8]) -> Result<()> {
+        // A stream outlives its request's checks, and the token may have expired or the ACL may be gone.
         self.who.verify_again(&self.call.shared).await?;
         self.clients.require_write(&self.who, self.call.parameter(1)).await?;
 
@@ -164,6 +184,7 @@ impl Reader {
                 );
             }
 
+            // Only a record that spans pieces is copied.
             if end.is_none() || !self.partial.is_empty() {
                 self.charge(head.len(), |reader| &mut reader.partial_charge).await?;
                 self.partial.extend_from_slice(head);
@@ -181,6 +202,8 @@ impl Reader {
         }
     }
 
+    /// Encodes one JSON object into `buffer`, and gives it to the producer. An invalid record gets an error as its
+    /// result. An error that is returned ends the stream.
     async fn send(&mut self, object: &[u8], buffer: &mut Vec<u8>) -> Result<()> {
         buffer.clear();
         let text = json::utf8(object)?;
@@ -190,6 +213,7 @@ impl Reader {
             Err(_) if let Err(error) = json::parse::<serde::de::IgnoredAny>(text) => return Err(error),
             Err(error) => Err(Error { code: Code::BadRequest as u32, ..error }),
         };
+        // The object is no longer in `partial`. The encoded record is charged below.
         self.partial_charge.set(0);
         let (draft, summary) = match encoded {
             Ok(encoded) => encoded,
@@ -205,7 +229,8 @@ impl Reader {
         let in_flight = &mut self.group.in_flight;
         let result = loop {
             match in_flight.send(self.call.parameter(1), &draft, summary.timestamp_ms, buffer).await {
-                // The producer has waited for `max.block.ms`, and its deliveries end by themselves.
+                // The producer's buffer has stayed full for `max.block.ms`. Its deliveries end by themselves, so the
+                // stream clears the remembered error and tries again.
                 Err(error) if error.is(Code::AtLimit) => in_flight.failure = None,
                 result => break result,
             }
@@ -215,11 +240,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Waits for the budget. The timeout ends streams that each hold a part of a large record.
+    /// Grows the charge that `charge` selects by `bytes`, and waits for the budget if necessary. The timeout ends
+    /// streams that each hold a part of a large record.
     async fn charge(&mut self, bytes: usize, charge: fn(&mut Reader) -> &mut Charge) -> Result<()> {
         let mut deadline = None;
         loop {
             let error = match charge(self).grow(bytes) {
+                // Passing the group on frees memory and starts an empty charge, so the next attempt needs no pause.
                 Err(error) if !self.group.summaries.is_empty() => error,
                 Err(error) if error.is(Code::AtLimit) => {
                     sleep(BUDGET_RETRY_PAUSE).await;
@@ -235,14 +262,17 @@ impl Reader {
         }
     }
 
+    /// Passes the group to the response, and starts a new one. It waits while earlier groups fill the stream's share,
+    /// which stops the reading of the body.
     async fn pass_on(&mut self) {
         if self.group.summaries.is_empty() {
             return;
         }
         let group = std::mem::replace(&mut self.group, Group::new(&self.call, &self.clients));
+        // A group that is larger than the share could never get its permits.
         let bytes = group.in_flight.charge.bytes().min(self.share_bytes);
         let share = self.share.clone().acquire_many_owned(bytes as u32).await;
-        // Without the response, this task is aborted.
+        // The send fails only if the response has been dropped, which also aborts this task.
         let _ = self.groups.send((group, share.ok()));
     }
 }

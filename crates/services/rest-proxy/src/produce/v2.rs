@@ -1,4 +1,7 @@
 //! `POST /topics/{topic}`. The whole request is decoded and checked before its first record is sent.
+//!
+//! The scanner reads JSON without building a tree. Its `open` and `more` return whether another item follows. A
+//! `Charge` is a part of the proxy's memory budget, and a `Draft` is a record whose bytes are in a shared buffer.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,6 +41,7 @@ struct Record<'a> {
     headers: Option<&'a str>,
 }
 
+/// Encodes and sends the records of a request, and returns a result for each.
 pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     let format = match call.media_types(header::CONTENT_TYPE).next().unwrap_or_default() {
         "" => Format::Binary,
@@ -47,14 +51,18 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
         name => Format::of_media_type(name).ok_or_else(wrong_media_type)?,
     };
     call.require_endpoint(format)?;
+
     let mut charge = call.charge.take();
     let body = std::mem::take(&mut call.body);
     let topic = call.parameter(0);
     check_topic(topic)?;
+    // The route `/topics/{topic}/partitions/{partition}` has a second parameter.
     let partition = (call.parameters.len() > 1).then(|| call.id(1)).transpose()?;
     let clients = call.clients()?;
     clients.require_write(&call.who, topic).await?;
+
     let text = json::utf8(&body)?;
+    // A second attempt with a lenient syntax accepts strings with half of a surrogate pair.
     let request = json::with_lone_surrogates(text, |syntax| parse(Scanner::new(text, syntax, MAX_JSON_DEPTH)))?;
     // The encoded records are about as large as the body.
     charge.grow(body.len() + request.records.len() * RECORD_BYTES)?;
@@ -62,8 +70,10 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
         Format::Schema(_) => Box::pin(find_schemas(&call, &clients, format, &request)).await?,
         _ => [None, None],
     };
+
     let mut buffer = Vec::with_capacity(body.len());
     let drafts = encode(&request.records, format, &schemas, partition, &mut buffer, &mut charge)?;
+    // Each part is freed as soon as possible, because the request may wait long for its results.
     drop(request);
     drop(body);
 
@@ -80,7 +90,7 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     Ok(response(status, media_type, in_flight.charge.take().hold(shrunk(buffer))))
 }
 
-/// A response is charged by its length.
+/// Frees the spare capacity of a large buffer, because a response is charged by its length.
 fn shrunk(mut buffer: Vec<u8>) -> Vec<u8> {
     if buffer.capacity() > 64 << 10 {
         buffer.shrink_to_fit();
@@ -93,12 +103,15 @@ fn wrong_media_type() -> Error {
     Code::WrongMediaType.with(format_args!("set the header Content-Type to {JSON} or one of {types}"))
 }
 
+/// Splits the body into the texts of its members. It fails if there are no records.
 fn parse(mut scanner: Scanner<'_>) -> Result<Request<'_>> {
     let mut request = Request::default();
+    // An empty body and `null` are treated like an object without records.
     let is_absent = scanner.peek().is_none() || (scanner.peek() == Some(b'n') && present(&mut scanner)?.is_none());
     let mut more = !is_absent && open(&mut scanner, *b"{}", "the request body must be an object")?;
     while more {
         match &*scanner.name()? {
+            // A second `records` falls through to the error for a repeated field.
             "records" if request.records.is_empty() => parse_records(&mut scanner, &mut request.records)?,
             "key_schema" => request.schemas[0] = present(&mut scanner)?,
             "value_schema" => request.schemas[1] = present(&mut scanner)?,
@@ -112,6 +125,7 @@ fn parse(mut scanner: Scanner<'_>) -> Result<Request<'_>> {
     if request.records.is_empty() { Err(Code::Invalid.with("`records` must not be empty")) } else { Ok(request) }
 }
 
+/// Appends the records of an array. `null` counts as an empty one.
 fn parse_records<'a>(scanner: &mut Scanner<'a>, records: &mut Vec<Record<'a>>) -> Result<()> {
     if scanner.peek() == Some(b'n') {
         return Ok(scanner.word("null")?);
@@ -140,10 +154,12 @@ fn parse_records<'a>(scanner: &mut Scanner<'a>, records: &mut Vec<Record<'a>>) -
     Ok(())
 }
 
+/// Consumes an opening bracket, and returns whether an item follows. Any other value fails with the message `mismatch`.
 fn open(scanner: &mut Scanner<'_>, [open, close]: [u8; 2], mismatch: &str) -> Result<bool> {
     if scanner.peek() == Some(open) { Ok(scanner.open(close)?) } else { Err(Code::BadRequest.with(mismatch)) }
 }
 
+/// Consumes a value and returns its text, or `None` for `null`.
 fn present<'a>(scanner: &mut Scanner<'a>) -> Result<Option<&'a str>> {
     Ok(Some(scanner.skip()?).filter(|text| *text != "null"))
 }
@@ -152,6 +168,8 @@ fn unknown_field(name: &str) -> Error {
     Code::Invalid.with(format_args!("unknown or repeated field `{name:.100}`"))
 }
 
+/// Finds or registers the schemas of the keys and of the values, in that order. An id takes precedence over a text. One
+/// is `None` if the request names none and needs none.
 async fn find_schemas(
     call: &Call,
     clients: &Clients,
@@ -186,6 +204,8 @@ async fn find_schemas(
     Ok(found)
 }
 
+/// Appends the records' bytes to `buffer`, and returns a draft for each. `partition` is that of the path, which a
+/// record's own overrides.
 fn encode(
     records: &[Record<'_>],
     format: Format,
@@ -194,10 +214,11 @@ fn encode(
     buffer: &mut Vec<u8>,
     charge: &mut Charge,
 ) -> Result<Vec<Draft>> {
+    // The caller has charged the buffer's capacity.
     let mut charged = buffer.capacity();
     let mut drafts = Vec::with_capacity(records.len());
     for (index, record) in records.iter().enumerate() {
-        let mut data = |text: Option<&str>, schema: &Option<Arc<Registered>>| -> Result<Option<Range<usize>>> {
+        let mut append_data = |text: Option<&str>, schema: &Option<Arc<Registered>>| -> Result<Option<Range<usize>>> {
             let Some(text) = text else { return Ok(None) };
             let write = |out: &mut Vec<u8>| match schema {
                 Some(schema) => schema.encode(text, out),
@@ -205,19 +226,19 @@ fn encode(
             };
             append(buffer, write).map(Some)
         };
-        let located = |error: Error| Error { message: format!("record {index}: {}", error.message).into(), ..error };
-        let own_partition = record.partition.map(json::parse::<Loose<i32>>).transpose().map_err(located)?;
+        let with_index = |error: Error| Error { message: format!("record {index}: {}", error.message).into(), ..error };
+        let own_partition = record.partition.map(json::parse::<Loose<i32>>).transpose().map_err(with_index)?;
         let mut draft = Draft {
             partition: own_partition.map(|own| own.0).or(partition),
-            key: data(record.key, key_schema).map_err(located)?,
-            value: data(record.value, value_schema).map_err(located)?,
+            key: append_data(record.key, key_schema).map_err(with_index)?,
+            value: append_data(record.value, value_schema).map_err(with_index)?,
             headers: Vec::new(),
         };
         if draft.partition.is_some_and(|partition| partition < 0) {
-            return Err(located(Code::NoPartition.with("a partition cannot be negative")));
+            return Err(with_index(Code::NoPartition.with("a partition cannot be negative")));
         }
         if let Some(text) = record.headers {
-            draft.add_headers(text, buffer).map_err(located)?;
+            draft.add_headers(text, buffer).map_err(with_index)?;
             charge.grow(draft.header_bytes())?;
         }
         // A schema's defaults can make a record larger than its JSON.
@@ -230,12 +251,14 @@ fn encode(
     Ok(drafts)
 }
 
+/// Waits for the deliveries and prints the response. The status is 200, unless a record has failed with 401 or 403.
 async fn write_results(
     in_flight: &mut InFlight,
     schemas: &[Option<Arc<Registered>>; 2],
     out: &mut Vec<u8>,
 ) -> StatusCode {
     let mut status = StatusCode::OK;
+    // This estimates 80 bytes for each result, and 64 for the rest.
     out.reserve(80 * in_flight.results.len() + 64);
     out.extend_from_slice(b"{\"offsets\":[");
 
@@ -249,6 +272,7 @@ async fn write_results(
                 out.extend_from_slice(b",\"error_code\":null,\"error\":null},");
             }
             Err(error) => {
+                // Apart from the first two cases, a result only says whether a retry may help.
                 let is_any = |codes: &[Code]| codes.iter().any(|code| error.is(*code));
                 let code = if is_any(&[Code::Unauthenticated, Code::Forbidden]) {
                     status = if error.is(Code::Forbidden) { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
@@ -271,6 +295,7 @@ async fn write_results(
         }
     }
 
+    // There is at least one result, so this removes a comma.
     out.pop();
     for (name, schema) in ["],\"key_schema_id\":", ",\"value_schema_id\":"].into_iter().zip(schemas) {
         out.extend_from_slice(name.as_bytes());

@@ -1,4 +1,7 @@
 //! The records and results of API v3, and `records:batch`. `stream.rs` has the streamed request.
+//!
+//! The parameters of the path are the cluster's id and the topic. A `Draft` is a record whose bytes are in a shared
+//! buffer.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -39,6 +42,7 @@ pub(super) struct Record<'a> {
     timestamp: Option<Loose<String>>,
 }
 
+/// A key or a value, with the way to encode it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Data<'a> {
@@ -61,6 +65,7 @@ pub(super) struct Summary {
     parts: [Option<Part>; 2],
 }
 
+/// What the result says about a key or a value.
 struct Part {
     format: Format,
     schema: Option<Arc<Registered>>,
@@ -69,6 +74,8 @@ struct Part {
 }
 
 impl Record<'_> {
+    /// Appends the record's key, value and headers to `buffer`. Returns the record to send, and what its result
+    /// reports.
     pub(super) async fn encode(self, call: &Call, clients: &Clients, buffer: &mut Vec<u8>) -> Result<(Draft, Summary)> {
         let mut draft = Draft { partition: self.partition_id.map(|id| id.0), ..Draft::default() };
         if draft.partition.is_some_and(|partition| partition < 0) {
@@ -80,7 +87,8 @@ impl Record<'_> {
             [(self.key, &mut draft.key), (self.value, &mut draft.value)].into_iter().enumerate()
         {
             if let Some(data) = data {
-                let (part, encoded) = data.encode(call, clients, index == 0, buffer).await?;
+                let is_key = index == 0;
+                let (part, encoded) = data.encode(call, clients, is_key, buffer).await?;
                 summary.parts[index] = Some(part);
                 *range = encoded;
             }
@@ -101,6 +109,8 @@ pub(crate) fn parse_time(text: &str) -> Result<i64> {
 }
 
 impl Data<'_> {
+    /// Finds the schema, if there is one, and appends the encoded data to `buffer`. Returns its description and its
+    /// range in `buffer`, which is `None` for null.
     async fn encode(
         self,
         call: &Call,
@@ -111,6 +121,7 @@ impl Data<'_> {
         let invalid = |text: &str| Code::BadRequest.with(text);
         let format = self.format.as_deref().map(Format::parse).transpose().map_err(|error| invalid(&error.message))?;
         let names_subject = self.subject.is_some() || self.subject_name_strategy.is_some();
+        // `source` says how to find the schema. It is `None` for a format without one.
         let source = match (format, self.schema, self.schema_id, self.schema_version) {
             _ if self.subject.is_some() && self.subject_name_strategy.is_some() => {
                 return Err(invalid("use only one of subject and subject_name_strategy"));
@@ -136,6 +147,7 @@ impl Data<'_> {
             }
             None => None,
         };
+        // Without a schema the request has named a format, so the last default never applies.
         let format =
             schema.as_ref().map(|schema| Format::Schema(schema.schema_type)).or(format).unwrap_or(Format::Binary);
         let write = |text: &str, out: &mut Vec<u8>| match &schema {
@@ -159,6 +171,7 @@ pub(super) fn write_success(call: &Call, written: &RecordMetadata, summary: &Sum
     out.extend_from_slice(b",\"offset\":");
     push_number(out, written.offset.unwrap_or(-1));
 
+    // A topic with `LogAppendTime` replaces the record's timestamp. Whole seconds are printed without a fraction.
     let millis = written.log_append_time_ms.unwrap_or(summary.timestamp_ms);
     if let Ok(time) = jiff::Timestamp::from_millisecond(millis) {
         // Writing to a vector cannot fail.
@@ -186,7 +199,7 @@ pub(super) fn write_success(call: &Call, written: &RecordMetadata, summary: &Sum
 /// Writes the members of a failed result.
 pub(super) fn write_failure(error: &Error, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\"error_code\":");
-    // In a result, Confluent's proxy reports all of these codes by their status.
+    // In a result, Confluent's proxy reports all codes 422xx by their status.
     push_number(out, if error.code / 100 == 422 { 422 } else { error.code });
     out.extend_from_slice(b",\"message\":");
     write_utf8_string(out, &error.message);
@@ -199,6 +212,8 @@ struct Batch<'a> {
     entries: Option<Vec<&'a RawValue>>,
 }
 
+/// Serves `records:batch`, and returns 207 with the successes and the failures by id. A record that cannot be encoded
+/// or sent fails alone.
 pub(crate) async fn batch(mut call: Call) -> Result<Response> {
     let mut charge = call.charge.take();
     let topic = call.parameter(1);
@@ -234,6 +249,7 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
         in_flight.results.push_back(result);
     }
 
+    // These are the two halves of one JSON object, which are joined at the end.
     let mut successes = b"{\"successes\":[".to_vec();
     let mut failures = b"],\"failures\":[".to_vec();
     for (id, entry) in ids.iter().zip(encoded) {
@@ -257,8 +273,10 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
     Ok(response(StatusCode::MULTI_STATUS, JSON, body))
 }
 
+/// The id by which the response refers to an entry. It fails if that is missing or invalid.
 fn entry_id(record: &Record<'_>) -> Result<String> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    // The error is replaced below, so it needs no description.
     let id = record.id.and_then(|id| json::string(id.get(), "").ok());
     let id = id.filter(|id| (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(is_legal));
     let text = "each entry needs an id: a string of 1 to 80 letters, digits, hyphens and underscores";

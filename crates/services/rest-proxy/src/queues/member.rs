@@ -1,6 +1,9 @@
 //! The task of one share group member. It fetches only for requests that wait, and holds the jobs that they got.
 //!
 //! Every acquisition counts towards a job's delivery limit, so a job that is fetched and not handed out could be lost.
+//!
+//! A job is a record that the broker has locked for this member. To settle it is to acknowledge, release or reject it,
+//! or to renew its lock. Dropping a `ShareRecord` releases it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,6 +38,7 @@ pub(super) struct Job {
     pub(super) lock_timeout: Duration,
 }
 
+/// A request that waits for jobs.
 pub(super) struct Waiter {
     pub(super) max_jobs: usize,
     pub(super) deadline: Instant,
@@ -54,6 +58,7 @@ pub(super) struct Member {
     waiters: VecDeque<Waiter>,
     /// By job number, with the end of the lock.
     held: BTreeMap<u64, (ShareRecord, Instant)>,
+    /// The number of the last job.
     jobs: u64,
     /// When the member joined. `None` while it is not in the group.
     joined_at: Option<Instant>,
@@ -68,6 +73,7 @@ pub(super) fn lock_ended() -> Error {
 
 impl Member {
     pub(super) fn new(shared: Arc<Shared>, mut consumer: ShareConsumer, topic: String) -> Member {
+        // Otherwise each connection keeps receive buffers for reuse, which the memory budget does not see.
         consumer.free_receive_buffers();
         let now = Instant::now();
         Member {
@@ -93,22 +99,27 @@ impl Member {
                             biased;
                             () = stopping.cancelled() => return,
                             () = sleep_until(next_sweep) => {
+                                // A command that has just arrived keeps an unused member alive.
                                 if !self.sweep().await && commands.is_empty() {
                                     return;
                                 }
                                 next_sweep = Instant::now() + SWEEP_INTERVAL;
                             }
+                            // Fetching from all leaders at once would acquire more records than the requests want.
                             polled = self.consumer.poll_one_leader(wanted), if wanted > 0 => match polled {
                                 Ok(records) => self.hand_out(records),
                                 Err(error) => {
                                     let error = Error::from(error);
             for waiter in self.waiters.drain(..) {drop(waiter.reply.send(Err(error.clone())));}
+                                    // The member stays for the jobs that callers may still settle, unless it cannot
+                                    // authenticate.
                                     if self.held.is_empty() || error.is(Code::Unauthenticated) {
                                         return;
                                     }
                                 }
                             },
                             Some(command) = commands.recv() => {
+                                // The waiting commands run together, so that their acknowledgements share a commit.
                                 let mut batch = vec![command];
                                 batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(super::MAX_WAITING));
                                 self.run(batch).await;
@@ -124,11 +135,15 @@ impl Member {
         let _ = timeout(CLOSE_TIMEOUT, self.consumer.close()).await;
     }
 
+    /// How many records to fetch: what the waiting requests want, within `queue.jobs.max`. At that limit it is still 1,
+    /// because only the end of a poll responds to those requests.
     fn wanted(&self) -> usize {
         let wanted: usize = self.waiters.iter().map(|waiter| waiter.max_jobs).sum();
         wanted.min(self.shared.config.max_jobs.saturating_sub(self.held.len()).max(1))
     }
 
+    /// Gives the records of a poll, which may be none, to the waiting requests in order. Then it ends the requests that
+    /// cannot wait any longer.
     fn hand_out(&mut self, records: Vec<ShareRecord>) {
         let now = Instant::now();
         self.last_receive = now;
@@ -143,6 +158,7 @@ impl Member {
             let takes_all = is_oversized && self.waiters.is_empty();
             let count = if takes_all { records.len() } else { waiter.max_jobs.min(records.len()) };
             let jobs = records.drain(..count).map(|record| self.hold(record, now)).collect();
+            // The caller has just left, so its jobs are released.
             if let Err(Ok(jobs)) = waiter.reply.send(Ok(jobs)) {
                 for job in jobs.iter() {
                     drop(self.held.remove(&job.number));
@@ -150,6 +166,7 @@ impl Member {
             }
         }
 
+        // A new member has no partitions yet. Its requests wait longer, so that a queue with jobs does not look empty.
         if self.joined_at.is_some_and(|at| now < at + JOIN_TIMEOUT) && self.consumer.assignment().is_empty() {
             self.ready_at = now + FIRST_FETCH_TIMEOUT;
         }
@@ -172,6 +189,7 @@ impl Member {
         }
     }
 
+    /// Numbers a record and keeps its lock. The content moves to the job, so a held record takes little memory.
     fn hold(&mut self, mut record: ShareRecord, now: Instant) -> Job {
         self.jobs += 1;
         let lock_timeout = record.lock_timeout();
@@ -200,8 +218,10 @@ impl Member {
         if settled.is_empty() {
             return;
         }
+        // `failures` has the error code of each partition whose acknowledgements have failed.
         let failures = self.consumer.commit().await.err().map(|error| error.partitions).unwrap_or_default();
         for (partitions, reply) in settled {
+            // A job without a partition was no longer held. INVALID_RECORD_STATE means the same at the broker.
             let result = |partition: Option<_>| match failures.get(&partition.ok_or_else(lock_ended)?) {
                 None => Ok(()),
                 Some(ErrorCode::InvalidRecordState) => Err(lock_ended()),
@@ -212,7 +232,10 @@ impl Member {
         }
     }
 
+    /// Queues a request for jobs, and joins the group if necessary. It rejects the request while `queue.jobs.max` jobs
+    /// are held.
     fn admit(&mut self, waiter: Waiter) {
+        // Requests whose callers have left must not pile up.
         if self.waiters.len() >= super::MAX_WAITING {
             self.waiters.retain(|waiter| !waiter.reply.is_closed());
         }
@@ -227,7 +250,8 @@ impl Member {
         self.waiters.push_back(waiter);
     }
 
-    /// Returns the job's partition, unless its lock has ended.
+    /// Applies the verdict to a job, for the next commit to send. Returns the job's partition, unless its lock has
+    /// ended.
     fn settle(&mut self, number: u64, verdict: Verdict) -> Option<vltava_client::TopicPartition> {
         let now = Instant::now();
         let (record, lock_end) = self.held.get_mut(&number).filter(|(_, lock_end)| now < *lock_end)?;
@@ -250,7 +274,8 @@ impl Member {
         let count = self.held.len();
         self.held.retain(|_, (_, lock_end)| now < *lock_end);
         if self.held.len() < count {
-            // The broker rejects these releases. That must not fail the acknowledgements of other jobs.
+            // Dropping the records has released them, and the broker rejects that after a lock's end. They get a commit
+            // of their own, so that they do not fail the acknowledgements of other jobs.
             let _ = self.consumer.commit().await;
         }
         let is_unused = self.waiters.is_empty() && now >= self.last_receive + self.shared.config.queue_timeout;
@@ -259,7 +284,8 @@ impl Member {
             // have waited for another request until now.
             self.consumer.release_buffered();
         }
-        // A member may be the only one of a partition, so it leaves even while its last jobs are still in progress.
+        // A member may be the only one of a partition, which it would block. So it leaves, by an empty subscription,
+        // even while its last jobs are still in progress.
         if is_unused && self.joined_at.take().is_some() {
             self.consumer.subscribe([""; 0]);
         }

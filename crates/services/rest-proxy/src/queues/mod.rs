@@ -1,6 +1,9 @@
 //! Share groups as queues. The requests of one caller share one member for each group and topic.
 //!
 //! A receipt names the proxy, the member and the job, so any proxy can pass it to the member that holds the lock.
+//!
+//! A job is a record that the broker has locked for a member, and its receipt is the text with which the caller settles
+//! it. A peer is another proxy.
 
 mod member;
 
@@ -49,6 +52,7 @@ struct Key {
 struct Handle {
     id: u64,
     commands: mpsc::Sender<Command>,
+    /// The member's password or token, which each request renews.
     login: Arc<Login>,
 }
 
@@ -77,6 +81,7 @@ struct Receive {
     timeout: Option<Loose<u64>>,
 }
 
+/// Waits for jobs of a topic, and returns them with their receipts.
 pub(crate) async fn receive(call: Call) -> Result<Response> {
     let request: Receive = call.json()?;
     let group = call.parameter(0);
@@ -97,22 +102,23 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     let key =
         Key { owner: call.who.owner(), has_token: has_token(&call.who), group: group.to_owned(), topic: request.topic };
     let has_member = call.shared.queues.0.lock().ids.contains_key(&key);
-    // A mistyped topic would look like an empty queue.
+    // A mistyped topic would look like an empty queue, so the first request checks that the topic exists.
     if !has_member && !clients.consumer(&call.who).allow_auto_create_topics {
         Box::pin(describe_topic(&call, &clients.admin, &key.topic)).await?;
     }
 
     let deadline = Instant::now() + wait;
-    // Jobs that are acquired must be handed out, so the budget decides before.
+    // Jobs that are acquired must be handed out, so the memory budget is checked before.
     call.shared.budget.check()?;
     while !call.shared.stopping.is_cancelled() {
         let Handle { id, commands, login } = member(&call, &clients, &key)?;
         login.renew(&call.shared, &call.who).await?;
         let (reply, result) = oneshot::channel();
-        // A member that is ending drops the request, and the next one takes it.
+        // A member that is ending drops the request, and the next round starts another member.
         let _ = commands.send(Command::Receive(Waiter { max_jobs, deadline, reply })).await;
         if let Ok(jobs) = result.await {
             let jobs = jobs?;
+            // An empty result would hide that a broker rejects the credentials.
             return match login.rejection().filter(|_| jobs.is_empty()) {
                 Some(error) => Err(error),
                 None => Ok(respond(&call, &printer, id, jobs).await),
@@ -122,6 +128,7 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     Err(Code::Retriable.with("the proxy is stopping"))
 }
 
+/// Returns the member for this key, and starts it if there is none.
 fn member(call: &Call, clients: &Clients, key: &Key) -> Result<Handle> {
     let shared = call.shared.clone();
     let mut registry = call.shared.queues.0.lock();
@@ -155,19 +162,22 @@ fn member(call: &Call, clients: &Clients, key: &Key) -> Result<Handle> {
             registry.ids.remove(&key);
             registry.members.remove(&id);
         }
+        // This drops the waiting requests, which then start another member while this one closes.
         drop(received);
         member.close().await;
     });
     Ok(handle)
 }
 
+/// Prints the jobs. They are locked already, so one that cannot be decoded is returned in base64 with an error.
 async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) -> Response {
     let mut out = b"{\"jobs\":[".to_vec();
     let mut charge = call.shared.budget.reader_charge();
     for job in &jobs {
         let mut printed =
             Err(Code::AtLimit.with("the decoded jobs exceed the size of a response; receive fewer at once"));
-        // A schema can expand a record many times.
+        // A schema can expand a record many times. Beyond half of the memory budget, the remaining jobs keep this error
+        // and are not decoded.
         if printer.schemas.is_none() || out.len() < call.shared.config.memory_bytes / 2 {
             printed = printer.print(&job.record, &mut out).await;
         }
@@ -175,6 +185,7 @@ async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) ->
             printer.print_undecoded(&job.record, &error, &mut out).await;
         }
 
+        // The printer has left the object open for these members.
         let receipt = format!(",\"receipt\":\"{:016x}-{member}-{}\"", call.shared.peers.id, job.number);
         out.extend_from_slice(receipt.as_bytes());
         out.extend_from_slice(b",\"delivery_count\":");
@@ -208,7 +219,7 @@ struct PeerResult {
     error: Option<String>,
 }
 
-/// The proxy, the member and the job.
+/// The ids of the proxy and the member, and the number of the job.
 fn parse_receipt(receipt: &str) -> Option<(u64, u64, u64)> {
     let (proxy, rest) = receipt.split_once('-')?;
     let (member, job) = rest.split_once('-')?;
@@ -231,6 +242,7 @@ pub(crate) async fn renew(call: Call) -> Result<Response> {
     settle(call, Verdict::Renew).await
 }
 
+/// Applies a verdict to the jobs of the request's receipts, here or at their proxies, and returns a result for each.
 async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
     call.who.require(Operation::Read, Resource::group(call.parameter(0)))?;
     let receipts = call.json::<Receipts>()?.receipts;
@@ -248,11 +260,13 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
         }
     }
 
+    // A receipt that is malformed, or gets no result below, keeps this error.
     let mut results: Vec<Result<()>> = vec![Err(lock_ended()); receipts.len()];
     let mut has_listed_peers = false;
     for ((proxy, member), (positions, jobs)) in by_member {
         let settled = if proxy == call.shared.peers.id {
             settle_here(&call, verdict, member, jobs).await
+        // A request is forwarded at most once.
         } else if call.is_forwarded {
             continue;
         } else {
@@ -273,7 +287,8 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
     Ok(response(StatusCode::OK, JSON, call.shared.budget.reader_charge().hold(body.to_string().into_bytes())))
 }
 
-/// Returns no results if the member has ended or belongs to someone else.
+/// Passes jobs to a member of this proxy, and returns a result for each. Returns no results if the member has ended or
+/// belongs to someone else.
 async fn settle_here(call: &Call, verdict: Verdict, member: u64, jobs: Vec<u64>) -> Vec<Result<()>> {
     let found = call.shared.queues.0.lock().members.get(&member).cloned();
     let is_callers = |key: &Key| key.owner == call.who.owner() && key.group == call.parameter(0);
@@ -293,9 +308,12 @@ async fn settle_here(call: &Call, verdict: Verdict, member: u64, jobs: Vec<u64>)
     results.await.unwrap_or_default()
 }
 
-/// Returns no results if the proxy is gone, because its locks have ended with its connections.
+/// Passes receipts to the proxy that has issued them, and returns a result for each. Returns no results if that proxy
+/// is gone, because its locks have ended with its connections. `has_listed` limits a request to one lookup of the
+/// peers.
 async fn forward(call: &Call, proxy: u64, receipts: Vec<&String>, has_listed: &mut bool) -> Result<Vec<Result<()>>> {
     if call.shared.peers.known(proxy).is_none() && !*has_listed {
+        // The lookup refreshes the peers that `known` returns.
         call.shared.other_peers().await?;
         *has_listed = true;
     }
@@ -306,10 +324,12 @@ async fn forward(call: &Call, proxy: u64, receipts: Vec<&String>, has_listed: &m
         Code::Retriable.with(format_args!("the result is unknown, because the job's proxy has failed: {cause}"))
     };
     let mut received = request.timeout(FORWARD_TIMEOUT).send().await.map_err(|error| unknown(error.into()))?;
-    let body = http_client::read_body(&mut received, 1 << 20).await.map_err(unknown)?;
+    let max_response_bytes = 1 << 20;
+    let body = http_client::read_body(&mut received, max_response_bytes).await.map_err(unknown)?;
     call.shared.monitor.counters.forwarded.add(1);
     let results = match serde_json::from_slice::<Results>(&body) {
         Ok(parsed) => parsed.results,
+        // A proxy that has restarted at the same URL responds with 404.
         Err(_) if received.status() == StatusCode::NOT_FOUND => Vec::new(),
         Err(_) => return Err(Code::Retriable.with(format_args!("the job's proxy returned {}", received.status()))),
     };

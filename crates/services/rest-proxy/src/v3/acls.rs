@@ -1,4 +1,7 @@
 //! ACLs in API v3.
+//!
+//! `require_change` checks a permission and reports a denial to the cluster's history of changes. `changing_admin` is a
+//! client that names the caller in that history.
 
 use activity::history::{Change, action, kind};
 use axum::http::StatusCode;
@@ -40,7 +43,7 @@ fn operations() -> impl Iterator<Item = (&'static str, Granted)> {
         .chain([("ALL", Granted::All)])
 }
 
-/// `ANY` gives `None`.
+/// The value that `names` has for `text`, in any case. `ANY` gives `None`.
 fn parse<T>(field: &str, text: &str, names: impl IntoIterator<Item = (&'static str, T)>) -> Result<Option<T>> {
     match names.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(text)) {
         None if !text.eq_ignore_ascii_case("ANY") => {
@@ -50,11 +53,13 @@ fn parse<T>(field: &str, text: &str, names: impl IntoIterator<Item = (&'static s
     }
 }
 
+/// The reverse of `parse`.
 fn name<T: PartialEq>(value: Option<T>, names: impl IntoIterator<Item = (&'static str, T)>) -> &'static str {
     names.into_iter().find(|(_, named)| Some(named) == value.as_ref()).map_or("ANY", |(name, _)| name)
 }
 
-/// Takes the values of [`FIELDS`]. `default` stands for an absent type, operation or permission.
+/// Takes the values of [`FIELDS`]. `default` stands for an absent type, operation or permission: `ANY` makes them
+/// optional, and the empty text makes them required.
 fn filter(values: [Option<&str>; 7], default: &str) -> Result<AclFilter> {
     let word = |index: usize| values[index].unwrap_or(default);
     let text = |index: usize| values[index].filter(|value| !value.is_empty()).map(str::to_owned);
@@ -82,7 +87,9 @@ fn values(filter: &AclFilter) -> [&str; 7] {
     ]
 }
 
+/// The path and the query of the search with this filter. An ACL has no id, so this is also the URL of a single one.
 fn search_path(filter: &AclFilter) -> String {
+    // The values are encoded as in an HTML form, with `+` for a space.
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*').remove(b' ');
     let pair = |(field, value)| format!("{field}={}", utf8_percent_encode(value, RESERVED)).replace(' ', "+");
     format!("/acls?{}", Vec::from_iter(FIELDS.into_iter().zip(values(filter)).map(pair)).join("&"))
@@ -107,6 +114,7 @@ struct Batch {
 }
 
 impl Creation {
+    /// Parses the members as a filter, and requires that it names exactly one ACL.
     fn acl(&self) -> Result<Acl> {
         let Creation { resource_type, resource_name, pattern_type, principal, host, operation, permission } = self;
         let given = [resource_type, resource_name, pattern_type, principal, host, operation, permission];
@@ -128,6 +136,7 @@ impl Creation {
 }
 
 impl Cluster {
+    /// An ACL as a resource of API v3. Its URL is the search that matches only this ACL.
     fn acl_json(&self, acl: &Acl) -> Value {
         let exact = AclFilter {
             kind: Some(acl.kind),
@@ -143,12 +152,14 @@ impl Cluster {
         crate::json::merged(head, FIELDS.into_iter().zip(values(&exact)).collect())
     }
 
+    /// The ACLs as resources, sorted by resource type and name.
     fn acls_json(&self, mut acls: Vec<Acl>) -> Vec<Value> {
         acls.sort_by_cached_key(|acl| (name(Some(acl.kind), KINDS), acl.name.clone(), acl.clone()));
         acls.iter().map(|acl| self.acl_json(acl)).collect()
     }
 
     async fn create_acls(&self, acls: Vec<Acl>) -> Result<()> {
+        // The history names a denied request after the principal of its first ACL.
         let principal = acls.first().map_or("", |acl| acl.principal.as_str());
         self.require_change(Operation::Alter, Resource::CLUSTER, Change::new(action::CREATE, kind::ACL, principal))?;
         Ok(self.changing_admin().create_acls(acls).await.into_values().collect::<Result<(), _>>()?)
@@ -181,6 +192,7 @@ pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
     let attempt = Change::new(action::DELETE, kind::ACL, cluster.call.query.get("principal").unwrap_or("any"));
     cluster.require_change(Operation::Alter, Resource::CLUSTER, attempt)?;
     let filter = filter(FIELDS.map(|field| cluster.call.query.get(field)), "")?;
+    // `only` takes the result for the one filter.
     let deleted = only(cluster.changing_admin().delete_acls([filter]).await)?;
     cluster.call.ok(&json!({"data": cluster.acls_json(deleted)}))
 }

@@ -26,10 +26,13 @@ impl Cluster {
             let Caller { user, address } = self.caller();
             let reporter =
                 shared.reporter.get_or_init(|| Reporter::start("the REST proxy", shared.config.client.clone()));
+            // `change` says what was attempted, and this adds who attempted it.
             reporter.denied(Change { user, address, client, ..change });
         })
     }
 
+    /// The caller as the history records it. Only a caller with a certificate needs its name here, because the brokers
+    /// see the proxy's principal instead.
     fn caller(&self) -> Caller {
         let who = &self.call.who;
         let user = if who.acting == Acting::Delegated { who.caller.principal().to_string() } else { String::new() };

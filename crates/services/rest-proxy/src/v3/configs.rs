@@ -1,4 +1,7 @@
 //! The configurations of topics, of brokers and of the whole cluster in API v3. The route's name says which.
+//!
+//! `changing_admin` is a client that names the caller in the cluster's history of changes, and `only` takes the result
+//! of a call about one item.
 
 use activity::history;
 use axum::http::StatusCode;
@@ -59,6 +62,7 @@ impl<T> Batch<T> {
 }
 
 impl Change {
+    /// Converts the change for the admin client. Without an operation it sets the key, which needs a value.
     fn checked(self) -> Result<ConfigChange> {
         match (self.operation, self.value) {
             (Some(ChangeKind::Delete), _) => Ok(ConfigChange::delete(self.name)),
@@ -68,6 +72,7 @@ impl Change {
     }
 }
 
+/// Kafka addresses the defaults of all brokers as a broker with an empty name.
 fn is_cluster_wide(resource: &ConfigResource) -> bool {
     resource.kind == ConfigResourceKind::Broker && resource.name.is_empty()
 }
@@ -79,10 +84,12 @@ fn describe(resource: &ConfigResource) -> (&'static str, Address, Value) {
             ("KafkaTopicConfig", Address::topic(&resource.name), json!({"topic_name": resource.name}))
         }
         (_, Ok(id)) => ("KafkaBrokerConfig", Address::broker(id), json!({"broker_id": id})),
+        // The name is empty, so these are the defaults of all brokers.
         (_, Err(_)) => ("KafkaClusterConfig", Address::default(), json!({"config_type": "BROKER"})),
     }
 }
 
+/// The path segment of a resource's configuration.
 fn collection(resource: &ConfigResource) -> &'static str {
     if is_cluster_wide(resource) { "broker-configs" } else { "configs" }
 }
@@ -92,6 +99,8 @@ fn not_found(name: &str) -> Error {
 }
 
 impl Cluster {
+    /// The resource that the route is about. The third part of a route's name, as in `api.v3.topic-configs.get`, gives
+    /// its kind. The second parameter of the path names it.
     fn config_resource(&self) -> Result<ConfigResource> {
         Ok(match self.call.endpoint.split('.').nth(2) {
             Some("topic-configs") => ConfigResource::topic(self.call.parameter(1)),
@@ -106,7 +115,7 @@ impl Cluster {
     }
 
     fn config_json(&self, resource: &ConfigResource, entry: &ConfigEntry) -> Value {
-        let (kind, parent, owner) = describe(resource);
+        let (kind, parent, resource_members) = describe(resource);
         let plural = collection(resource);
         let synonyms = entry
             .synonyms
@@ -121,7 +130,11 @@ impl Cluster {
             "source": entry.source.name(),
             "synonyms": Value::from_iter(synonyms),
         });
-        self.resource(kind, &parent.child(plural, plural.trim_end_matches('s'), &entry.name), merged(members, owner))
+        self.resource(
+            kind,
+            &parent.child(plural, plural.trim_end_matches('s'), &entry.name),
+            merged(members, resource_members),
+        )
     }
 
     fn configs_json(&self, resource: &ConfigResource, mut entries: Vec<ConfigEntry>) -> Vec<Value> {
@@ -129,13 +142,16 @@ impl Cluster {
         entries.iter().map(|entry| self.config_json(resource, entry)).collect()
     }
 
-    /// Leaves out a topic that the caller may not describe, or that was just deleted.
+    /// Lists the entries of many resources in one response. Leaves out a topic that the caller may not describe, or
+    /// that was just deleted.
     async fn list_all(&self, kind: &str, path: &str, mut resources: Vec<ConfigResource>) -> Result<Response> {
         resources.retain(|resource| self.call.who.may(Operation::DescribeConfigs, acl_resource(resource)));
         let mut charge = self.call.shared.budget.reader_charge();
+        // This is the response with an empty list. The entries are inserted into it at the end.
         let mut text = super::list(kind, &format!("{}{path}", self.url), []).to_string().into_bytes();
         let mut data = Vec::new();
         // A cluster can have millions of entries, so each becomes text at once.
+        // Describing 100 resources at a time bounds the entries that are in memory as values.
         for part in resources.chunks(100) {
             let options = DescribeConfigs { synonyms: true, documentation: false };
             for (resource, entries) in self.admin.describe_configs(part.to_vec(), options).await {
@@ -152,14 +168,18 @@ impl Cluster {
                 }
             }
         }
+
+        // The last comma goes, and the entries follow the 8 bytes of `"data":[`.
         data.pop();
         let start = memchr::memmem::find(&text, b"\"data\":[").map_or(0, |position| position + 8);
         text.splice(start..start, data);
         Ok(crate::call::response(StatusCode::OK, crate::call::JSON, charge.hold(text)))
     }
 
-    /// Rejects a key that the resource does not have. The cluster's configuration lists only the keys that are set.
+    /// Checks the caller's permission, and rejects a key that the resource does not have. The cluster's configuration
+    /// lists only the keys that are set, so its keys cannot be checked.
     async fn check_changes(&self, resource: &ConfigResource, changes: Vec<Change>) -> Result<Vec<ConfigChange>> {
+        // The history records this if the permission is denied.
         let attempt = match resource.kind {
             ConfigResourceKind::Topic => {
                 history::Change::new(history::action::ALTER, history::kind::TOPIC, &resource.name)
@@ -230,6 +250,8 @@ pub(crate) async fn alter(cluster: Cluster) -> Result<Response> {
     cluster.alter(batch.data, execution).await
 }
 
+/// Changes the keys of several topics. It checks all of them first, and returns 207 with the topics that the brokers
+/// then reject.
 pub(crate) async fn alter_topics(cluster: Cluster) -> Result<Response> {
     let batch: Batch<TopicChanges> = cluster.call.json()?;
     let execution = batch.execution();

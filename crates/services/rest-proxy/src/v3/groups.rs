@@ -1,4 +1,7 @@
 //! Consumer groups, their members, assignments and lags in API v3.
+//!
+//! An `Address` is the path of a resource and its resource name. `resource` wraps members into a resource with those,
+//! and `related` is a link to another resource.
 
 use axum::response::Response;
 use http_server::{Operation, Resource};
@@ -13,12 +16,14 @@ use crate::metadata::only;
 /// A partition with a committed offset.
 struct Lag<'a> {
     partition: TopicPartition,
+    /// The member to which the partition is assigned, if any.
     member: Option<&'a GroupMember>,
     committed: i64,
     end: i64,
 }
 
 impl Lag<'_> {
+    /// The lag. It is 0 if the committed offset is past the end.
     fn records(&self) -> i64 {
         self.end.saturating_sub(self.committed).max(0)
     }
@@ -36,6 +41,7 @@ fn lag_address(group: &GroupDescription, partition: &TopicPartition) -> Address 
     address(group).child("lags", "lag", &partition.topic).partition(partition.partition)
 }
 
+/// A group that only stores offsets has an empty protocol type. Other types, such as Connect's, are no consumers.
 fn is_consumer_group(kind: GroupKind, protocol_type: &str) -> bool {
     !matches!(kind, GroupKind::Share | GroupKind::Streams) && matches!(protocol_type, "" | "consumer")
 }
@@ -62,11 +68,13 @@ impl Cluster {
         let id = self.call.parameter(1);
         self.call.who.require(Operation::Describe, Resource::group(id))?;
         let group = only(self.admin.describe_groups([id]).await)?;
+        // A broker can describe a group that does not exist with the state `Dead`.
         Some(group)
             .filter(|group| group.state != "Dead" && is_consumer_group(group.kind, &group.protocol_type))
             .ok_or_else(|| missing("group"))
     }
 
+    /// The member whose id is the third parameter of the path.
     fn member<'a>(&self, group: &'a GroupDescription) -> Result<&'a GroupMember> {
         group
             .members
@@ -81,7 +89,8 @@ impl Cluster {
         Ok(TopicPartition::new(self.call.parameter(last - 1), self.call.id(last)?))
     }
 
-    /// The largest lag comes first.
+    /// The lags of the partitions that have a committed offset and that the caller may see. The largest comes first. It
+    /// fails with 404 if there are none, so the result is never empty.
     async fn lags<'a>(&self, group: &'a GroupDescription) -> Result<Vec<Lag<'a>>> {
         let mut lags = Vec::new();
         for (partition, lag) in self.admin.group_lag(group).await? {
@@ -99,6 +108,7 @@ impl Cluster {
 
     fn group_json(&self, group: &GroupDescription) -> Value {
         let address = address(group);
+        // A group of the consumer protocol (KIP-848) is mixed unless all its members are known to use that protocol.
         let is_mixed =
             group.kind == GroupKind::Consumer && group.members.iter().any(|member| member.upgraded != Some(true));
         let members = json!({
@@ -156,8 +166,10 @@ impl Cluster {
     }
 }
 
+/// Lists the consumer groups that the caller may see.
 pub(crate) async fn list(cluster: Cluster) -> Result<Response> {
     let listed = cluster.admin.list_groups(&GroupFilter::default()).await?;
+    // Each broker lists its own groups, so one failure would leave the list incomplete.
     if let Some(error) = listed.failed.into_values().next() {
         return Err(error.into());
     }
@@ -168,6 +180,7 @@ pub(crate) async fn list(cluster: Cluster) -> Result<Response> {
     let mut groups = Vec::new();
     for described in cluster.admin.describe_groups(ids).await.into_values() {
         match described.map_err(Error::from) {
+            // The group has been deleted since it was listed, or the caller may not describe it.
             Err(error) if error.is(Code::NotFound) || error.is(Code::Forbidden) => {}
             group => groups.push(cluster.group_json(&group?)),
         }
@@ -229,10 +242,13 @@ pub(crate) async fn lag(cluster: Cluster) -> Result<Response> {
     cluster.call.ok(&cluster.lag_json(&group, lag))
 }
 
+/// Returns the group's total lag, and the partition and the member with the largest.
 pub(crate) async fn lag_summary(cluster: Cluster) -> Result<Response> {
     let group = cluster.group().await?;
     let lags = cluster.lags(&group).await?;
+    // `lags` is sorted, and never empty.
     let largest = &lags[0];
+    // The id is empty if no member has the partition. The link below then leads to the list of members.
     let consumer_id = largest.member.map_or("", |member| &member.member_id);
     let partition = &largest.partition;
     let members = json!({

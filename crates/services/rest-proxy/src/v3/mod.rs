@@ -53,15 +53,18 @@ impl Address {
         self.child("partitions", "partition", id)
     }
 
+    /// The path of something under this resource.
     fn below(&self, rest: &str) -> String {
         format!("{}/{rest}", self.path)
     }
 }
 
 impl Cluster {
+    /// Describes the cluster for a request. It fails with 404 if the path has the id of another cluster.
     pub(crate) async fn of(call: Call) -> Result<Cluster> {
         let admin = call.clients()?.admin.clone();
-        let description = admin.describe_cluster(false).await?;
+        let with_fenced = false;
+        let description = admin.describe_cluster(with_fenced).await?;
         if call.parameters.first().is_some_and(|id| *id != description.cluster_id) {
             return Err(Code::NotFound.with("the proxy serves another cluster; GET /v3/clusters returns its id"));
         }
@@ -69,6 +72,8 @@ impl Cluster {
         Ok(Cluster { call, admin, description, url })
     }
 
+    /// Adds to `members` what every resource has. Its resource name is in Confluent's format, which starts with
+    /// `crn://`.
     fn resource(&self, kind: &str, address: &Address, members: Value) -> Value {
         let id = &self.description.cluster_id;
         let name = format!("crn:///kafka={id}{}", address.name);
@@ -76,10 +81,12 @@ impl Cluster {
         merged(json!({"kind": kind, "metadata": metadata, "cluster_id": id}), members)
     }
 
+    /// A link to a path below the cluster's URL.
     fn related(&self, path: &str) -> Value {
         json!({"related": format!("{}{path}", self.url)})
     }
 
+    /// Responds with a list of resources, whose own URL ends with `path`.
     fn list(&self, kind: &str, path: &str, data: impl IntoIterator<Item = Value>) -> Result<Response> {
         self.call.ok(&list(kind, &format!("{}{path}", self.url), data))
     }
@@ -119,6 +126,7 @@ impl Cluster {
     }
 }
 
+/// A list of resources. It has no pages, so `next` is always null.
 fn list(kind: &str, url: &str, data: impl IntoIterator<Item = Value>) -> Value {
     let mut list = json!({"kind": format!("{kind}List"), "metadata": {"self": url, "next": null}});
     list["data"] = Value::from_iter(data);

@@ -1,4 +1,7 @@
 //! Partitions, their replicas, offsets and reassignments in API v3.
+//!
+//! The parameters of a path are the cluster's id, the topic, the partition and a replica's broker, in that order.
+//! `resource` wraps members into a resource with its URL, and `related` is a link to another resource.
 
 use axum::response::Response;
 use http_server::{Operation, Resource};
@@ -47,6 +50,7 @@ impl Cluster {
         self.call.who.require(Operation::Describe, Resource::CLUSTER)?;
         let topic = self.call.parameters.get(1);
         let id = (self.call.parameters.len() > 2).then(|| self.call.id(2)).transpose()?;
+        // `None` lists the reassignments of all partitions.
         let mut all = self.admin.list_partition_reassignments(None).await?;
         all.retain(|partition, _| {
             topic.is_none_or(|topic| **topic == *partition.topic) && id.is_none_or(|id| id == partition.partition)
@@ -106,6 +110,7 @@ pub(crate) async fn replica(cluster: Cluster) -> Result<Response> {
     cluster.call.ok(&cluster.replica_json(cluster.call.parameter(1), &partition, broker))
 }
 
+/// Lists the replicas on the broker that the second parameter names, of all topics that the caller may see.
 pub(crate) async fn replicas_of_broker(cluster: Cluster) -> Result<Response> {
     let broker = cluster.broker(1)?.id;
     let mut topics = cluster.admin.describe_all_topics().await?;
@@ -120,6 +125,7 @@ pub(crate) async fn replicas_of_broker(cluster: Cluster) -> Result<Response> {
 
 pub(crate) async fn reassignments(cluster: Cluster) -> Result<Response> {
     let found = cluster.reassignments().await?;
+    // In a path, `-` stands for all topics.
     let topic = cluster.call.parameters.get(1).map_or("-", String::as_str);
     cluster.list("KafkaReassignment", &Address::topic(topic).below("partitions/-/reassignment"), found)
 }

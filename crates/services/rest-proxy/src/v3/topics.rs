@@ -1,4 +1,7 @@
 //! Topics in API v3.
+//!
+//! `require_change` checks a permission and reports a denial to the cluster's history of changes. `changing_admin` is a
+//! client that names the caller in that history, and `only` takes the result of a call about one item.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +44,10 @@ struct Growth {
 }
 
 impl Cluster {
+    /// A topic as a resource. `authorized_operations` is empty unless the query requests it.
     fn topic_json(&self, name: &str, is_internal: bool, replication_factor: usize, partitions: usize) -> Value {
         let query = &self.call.query;
+        // The route for one topic and the route for the list spell this parameter differently.
         let lists_operations = query.flag("include_authorized_operations") || query.flag("includeAuthorizedOperations");
         let is_allowed =
             |operation: &&Operation| lists_operations && self.call.who.caller.may(**operation, Resource::topic(name));
@@ -61,6 +66,7 @@ impl Cluster {
         self.resource("KafkaTopic", &address, members)
     }
 
+    /// The replication factor is that of the first partition.
     fn described_json(&self, topic: &TopicDescription, partitions: usize) -> Value {
         let replication_factor = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
         self.topic_json(&topic.name, topic.is_internal, replication_factor, partitions)
@@ -86,10 +92,12 @@ pub(crate) async fn get(cluster: Cluster) -> Result<Response> {
     cluster.call.ok(&cluster.described_json(&topic, topic.partitions.len()))
 }
 
+/// Creates a topic and returns 201, or only validates the request and returns 200.
 pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     let creation: Creation = cluster.call.json()?;
     let name = creation.topic_name.ok_or_else(|| Code::BadRequest.with("the request needs topic_name"))?;
     check_topic(&name).map_err(|error| Code::InvalidPayload.with(error.message))?;
+    // Create on the cluster suffices too. Without either permission, this reports the denial and fails.
     if !cluster.call.who.may_create(&name) {
         cluster.require_change(
             Operation::Create,
@@ -97,7 +105,9 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
             Change::new(action::CREATE, kind::TOPIC, &name),
         )?;
     }
+
     let mut topic = NewTopic::assigned(&name, creation.replicas_assignments.unwrap_or_default());
+    // Explicit assignments already determine both numbers.
     if topic.assignments.is_empty() {
         topic.partitions = creation.partitions_count.map(|count| count.0);
         topic.replication_factor = creation.replication_factor.map(|factor| factor.0);
@@ -105,18 +115,24 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     topic
         .configs
         .extend(creation.configs.into_iter().flatten().filter_map(|config| Some((config.name, config.value?.0))));
+
     let (execution, status) = match creation.validate_only {
         Some(true) => (Execution::ValidateOnly, StatusCode::OK),
         _ => (Execution::Apply, StatusCode::CREATED),
     };
+
     let created = only(cluster.changing_admin().create_topics([topic], execution).await)?;
+    // A number that the broker does not report is shown as 0.
     let replication_factor = created.replication_factor.unwrap_or(0).max(0) as usize;
-    let topic = cluster.topic_json(&name, false, replication_factor, created.partitions.unwrap_or(0).max(0) as usize);
+    let is_internal = false;
+    let topic =
+        cluster.topic_json(&name, is_internal, replication_factor, created.partitions.unwrap_or(0).max(0) as usize);
     let mut response = cluster.call.respond(status, &topic);
     set_location(&mut response, &topic);
     Ok(response)
 }
 
+/// Sets the header `Location` to the resource's own URL.
 pub(super) fn set_location(response: &mut Response, resource: &Value) {
     if let Some(url) = resource["metadata"]["self"].as_str().and_then(|url| HeaderValue::from_str(url).ok()) {
         response.headers_mut().insert(header::LOCATION, url);
@@ -130,7 +146,8 @@ pub(crate) async fn add_partitions(cluster: Cluster) -> Result<Response> {
     cluster.require_change(Operation::Alter, Resource::topic(&topic.name), attempt)?;
     let change = BTreeMap::from([(topic.name.clone(), NewPartitions { total, assignments: None })]);
     only(cluster.changing_admin().create_partitions(change, Execution::Apply).await)?;
-    // A broker may not know the new partitions yet.
+    // A broker may not know the new partitions yet, so the response has the requested count instead of a new
+    // description.
     cluster.call.ok(&cluster.described_json(&topic, total as usize))
 }
 

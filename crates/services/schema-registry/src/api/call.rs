@@ -1,4 +1,7 @@
 //! What a handler is given, and the parts of responses that several handlers share.
+//!
+//! A context is a namespace for subjects and ids. Outside the default context, a subject is stored as `:.context:name`,
+//! and `subject::qualify` gives that form. A soft-deleted version is hidden but still stored.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -91,9 +94,11 @@ impl Call {
     /// The subjects that match `subjectPrefix` and that the caller may see, including soft-deleted ones.
     pub(super) fn subjects<'a>(&self, state: &'a State) -> Vec<&'a str> {
         let is_default = self.path.context == DEFAULT_CONTEXT;
+        // Without a prefix, a path in the default context lists all contexts, and any other path only its own.
         let prefix = self.query.get("subjectPrefix").unwrap_or(if is_default { ALL_CONTEXTS } else { "" });
         let qualified = subject::qualify(&self.path.context, prefix);
         let matches = |name: &&str| match prefix.strip_prefix(ALL_CONTEXTS) {
+            // After `:*:`, the rest is compared with the name within each context.
             Some(rest) => subject::split(name).1.starts_with(rest),
             None => name.starts_with(&qualified) && context_of(name) == context_of(&qualified),
         };
@@ -102,11 +107,13 @@ impl Call {
 
     /// The part of a list that `offset` and `limit` select. A negative limit means `max`.
     pub(super) fn page<T>(&self, items: impl Iterator<Item = T>, max: usize) -> Result<Vec<T>> {
+        // A negative number counts as absent.
         let number = |name| Ok(self.query.number::<i64>(name)?.and_then(|number| usize::try_from(number).ok()));
         let (offset, limit): (Result<_>, Result<_>) = (number("offset"), number("limit"));
         Ok(items.skip(offset?.unwrap_or(0)).take(limit?.unwrap_or(max).min(max)).collect())
     }
 
+    /// The JSON array of the requested page, which has no upper limit.
     pub(super) fn list<T: Serialize>(&self, items: impl Iterator<Item = T>) -> Result<Vec<u8>> {
         Ok(to_json(&self.page(items, usize::MAX)?))
     }
@@ -114,6 +121,7 @@ impl Call {
     /// The version with its text in the requested `format`.
     pub(super) fn entry<'a>(&self, state: &State, version: &'a Version) -> Result<Entry<'a>> {
         let mut definition = Cow::Borrowed(&*version.definition);
+        // `serialized` is the only format: the base64 of a Protobuf file's descriptor.
         if definition.schema_type == SchemaType::Protobuf
             && self.query.get("format").is_some_and(|format| format.eq_ignore_ascii_case("serialized"))
             && let Some(text) = parse::parse(state, &version.subject, &definition)?.serialized()
@@ -133,7 +141,7 @@ impl Call {
     }
 }
 
-/// An alias is followed once.
+/// The subject that the configuration of `subject` names as its `alias`, or else `subject`. An alias is followed once.
 pub(super) fn resolve_alias(state: &State, subject: String) -> String {
     let alias = state.own_config(&subject).and_then(|config| config.alias.as_deref());
     match alias.filter(|alias| !alias.is_empty() && !subject::is_context(&subject)) {

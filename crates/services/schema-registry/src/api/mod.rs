@@ -1,4 +1,7 @@
 //! The REST API: finds a request's route, checks its permission, and runs its handler on a snapshot of the state.
+//!
+//! One registry of a cluster is the writer, and the others forward their commands to it. `Box::pin` keeps the large
+//! futures of the rarer paths out of that of a cached read.
 
 mod call;
 mod routes;
@@ -28,6 +31,7 @@ use crate::{changes, permissions};
 const MEDIA_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 
+/// Routes `/metrics`, which shows the registry's conditions, and passes every other request to the table in `routes`.
 pub(crate) fn router(store: Arc<Store>) -> Router {
     let registry = observe::Registry::default();
     let conditions = store.monitor.conditions.clone();
@@ -52,20 +56,24 @@ async fn respond(store: Arc<Store>, request: Request) -> Response {
     response
 }
 
-/// The first of our types that `Accept` names.
+/// The first of our types that `Accept` names, or else the first of `MEDIA_TYPES`.
 fn media_type(headers: &HeaderMap) -> &'static str {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut accepted = accept.split(',').filter_map(|entry| entry.split(';').next()).map(str::trim);
     accepted.find_map(|name| MEDIA_TYPES.into_iter().find(|known| *known == name)).unwrap_or(MEDIA_TYPES[0])
 }
 
+/// Authenticates a request and runs its route. Returns the body of the response, which is empty for 204.
 async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
     let (mut parts, body) = request.into_parts();
     let caller = Caller::from_request_parts(&mut parts, &()).await?;
     let (route, path) = routes::find(&parts.method, parts.uri.path())?;
     let query = parts.uri.query().map(Query::parse).unwrap_or_default();
     let is_write = matches!(route.handler, Handler::Write(_) | Handler::Forwarded);
+    // The origin says who makes a change, for the cluster's history.
     let origin = if is_write { Origin::of(&caller, &parts.headers, &store.config.topic) } else { Origin::default() };
+    // A client certificate cannot be forwarded, so the forwarding registry names the caller in a header. That name
+    // counts only from a principal that may write the schemas topic.
     let caller = match route.handler {
         Handler::Forwarded => Origin::caller(caller, &parts.headers, &store.config.topic),
         _ => caller,
@@ -90,11 +98,15 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
 }
 
 /// Reads see the latest state. While the cluster is unavailable they see the cached one, but never get an error from it.
+/// A result from the cached state counts only if it is a success, because the schema may be newer than the cache.
 async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Call>) -> Result<Vec<u8>> {
+    // A `format` needs the schema to be parsed.
     let is_slow =
         matches!(route.handler, Handler::Slow(_)) || call.query.get("format").is_some_and(|format| !format.is_empty());
     let run = async |state: Arc<State>| {
         route.needs.check(&call, &state)?;
+        // Quick work runs here, and the rest on a blocking thread. The first lookup by GUID is slow, because it builds
+        // an index.
         if !is_slow && (!matches!(route.handler, Handler::ByGuid(_)) || state.has_guid_index()) {
             return handler(&call, &state);
         }
@@ -102,6 +114,7 @@ async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Cal
         store.compute(move || handler(&call, &state)).await
     };
     if let Some(cached) = store.reader.cached() {
+        // What an id or a GUID names does not change, so those routes try the cached state without catching up.
         if !matches!(route.handler, Handler::Immutable(_) | Handler::ByGuid(_))
             && let Some(latest) = Box::pin(store.reader.latest_if_available()).await
         {
@@ -114,7 +127,9 @@ async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Cal
     run(Box::pin(store.reader.latest()).await?.state).await
 }
 
+/// Builds the command of a request, checks the caller's permission, and has the writer carry it out.
 async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin) -> Result<Vec<u8>> {
+    // While the cluster is unavailable, the cached state serves to build and check the command.
     let cached = store.reader.cached();
     let (state, is_latest) = match (cached, store.reader.latest_if_available().await) {
         (_, Some(latest)) => (latest, true),
@@ -123,8 +138,10 @@ async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin
     };
     let command = handler(&call, &state)?;
     let permitted = permissions::require_command(&call.caller, &state, &command);
+    // A denied command goes into the cluster's history too.
     permitted.inspect_err(|_| store.reporter.denied(changes::tried(&origin, &command)))?;
 
+    // Only a registration has a shortcut during an outage, and a `format`.
     let Command::Register { subject, .. } = &command else {
         return store
             .write(&call.caller, &origin, command)
@@ -145,14 +162,17 @@ async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin
 }
 
 /// The response to registering a schema that the subject already has, so that producers can start during an outage.
+/// `None` if the command would write records, or would fail.
 async fn known_schema(store: &Store, state: Arc<State>, command: Command) -> Option<Value> {
     let defaults = store.config.defaults;
     let decision = store.compute(move || crate::decide::decide(&state, defaults, &command)).await.ok()?;
     decision.records.is_empty().then_some(decision.response)
 }
 
-/// A denial here is not reported, because the forwarding registry then makes the change itself.
+/// Carries out a command that another registry has forwarded. A denial here is not reported, because the forwarding
+/// registry then makes the change itself.
 async fn write_forwarded(store: &Store, call: Call, origin: Origin) -> Result<Vec<u8>> {
+    // The path names the writer's instance id, so a registry that has restarted at the same URL rejects the command.
     if call.path.parameter(0).parse() != Ok(store.instance.id) {
         return Err(Code::NotTheWriter.with("This registry is not the writer."));
     }

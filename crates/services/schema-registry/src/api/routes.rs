@@ -1,4 +1,6 @@
 //! The table of routes. Every route also exists below `/contexts/{context}`.
+//!
+//! A context is a namespace for subjects and ids.
 
 use axum::http::Method;
 use http_server::{HttpError, Operation};
@@ -27,7 +29,9 @@ pub(super) enum Handler {
     /// Parses schemas or walks all subjects, on a blocking thread.
     Slow(Read),
     Write(Write),
+    /// Takes a command that another registry forwards to the writer.
     Forwarded,
+    /// Returns the ids of the Kafka cluster and of the registry cluster.
     ClusterId,
 }
 
@@ -46,6 +50,7 @@ pub(super) enum Needs {
 }
 
 impl Needs {
+    /// Checks the permissions that follow from the path. For the other variants, the handler or its caller checks.
     pub(super) fn check(self, call: &Call, state: &State) -> Result<()> {
         match self {
             Needs::Subject => permissions::require(&call.caller, Operation::Describe, &call.subject(state)),
@@ -128,6 +133,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Path)
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let segments: Vec<&str> = path.trim_start_matches('/').split_terminator('/').collect();
     let (context, segments) = match segments.as_slice() {
+        // `/contexts/{context}` alone is a route of its own, and not a prefix.
         ["contexts", context, rest @ ..] if !rest.is_empty() => (subject::context_name(&decode(context)?), rest),
         all => (DEFAULT_CONTEXT.to_owned(), all),
     };
@@ -135,6 +141,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Path)
     let matches =
         |route: &&Route| route.pattern.len() == segments.len() && route.pattern.iter().zip(segments).all(fits);
     let mut routes = ROUTES.iter().filter(matches).peekable();
+    // A path without any route gets 404, and one with routes only for other methods 405.
     routes.peek().ok_or_else(|| HttpError::new(404, "HTTP 404 Not Found"))?;
     let route = routes.find(|route| route.method == method);
     let route = route.ok_or_else(|| HttpError::new(405, "HTTP 405 Method Not Allowed"))?;

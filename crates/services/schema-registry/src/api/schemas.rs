@@ -1,4 +1,7 @@
 //! `/schemas`: schemas by id and by GUID.
+//!
+//! A context is a namespace for subjects and ids, and a GUID is the hash of a schema. `state.uses` returns the versions
+//! that have an id, including soft-deleted ones.
 
 use http_server::HttpError;
 use serde_json::json;
@@ -30,13 +33,18 @@ fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     let requested = call.query.get("subject").unwrap_or_default();
     let subject = resolve_alias(state, subject::qualify(&call.path.context, requested));
     let (context, name) = subject::split(&subject);
-    let under = |subject: &str| state.versions(subject, true).filter(|version| version.id == id).last();
+    let with_deleted = true;
+    let under = |subject: &str| state.versions(subject, with_deleted).filter(|version| version.id == id).last();
     let mut preferred = under(&subject);
+    // A subject that starts with `:.` names its context, even if that is the default one.
     if preferred.is_none() && context == DEFAULT_CONTEXT && !name.is_empty() && !requested.starts_with(":.") {
         preferred = state.contexts().find_map(|other| under(&subject::join(other, name)));
     }
+
     let context = preferred.map_or(context, |version| context_of(&version.subject));
+    // An id that does not exist gets 404. One that exists only where the caller may not read gets 403.
     state.uses(context, id).next().ok_or_else(not_found)?;
+    // After the preferred version come the live ones, and then the soft-deleted ones.
     let live = state.uses(context, id).filter(|version| !version.is_deleted);
     let mut candidates = preferred.into_iter().chain(live).chain(state.uses(context, id));
     candidates.find(|version| may_read(&call.caller, state, version)).ok_or_else(|| forbidden(call))
@@ -45,6 +53,7 @@ fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
 pub(super) fn by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
     let version = find(call, state)?;
     let mut entry = call.entry(state, version)?;
+    // The caller knows the id, so the response omits it.
     entry.id = None;
     entry.max_id = call.query.flag("fetchMaxId").then(|| state.highest_id(context_of(&version.subject)));
     Ok(to_json(&entry))
@@ -54,6 +63,7 @@ pub(super) fn text_by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
     Ok(call.entry(state, find(call, state)?)?.definition.schema.as_bytes().to_vec())
 }
 
+/// The versions with the id in the path that the caller may describe. Soft-deleted ones need `?deleted=true`.
 fn uses<'a>(call: &'a Call, state: &'a State) -> Result<impl Iterator<Item = &'a Version>> {
     let found = find(call, state)?;
     let all = state.uses(context_of(&found.subject), found.id);
@@ -64,6 +74,7 @@ fn uses<'a>(call: &'a Call, state: &'a State) -> Result<impl Iterator<Item = &'a
 
 pub(super) fn subjects_of_id(call: &Call, state: &State) -> Result<Vec<u8>> {
     let mut subjects: Vec<&str> = uses(call, state)?.map(|version| &*version.subject).collect();
+    // The versions are ordered by subject, so equal names are neighbors.
     subjects.dedup();
     call.list(subjects.into_iter())
 }
@@ -87,6 +98,7 @@ fn find_guid<'a>(call: &Call, state: &'a State) -> Result<Vec<&'a Version>> {
 
 pub(super) fn by_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
     let mut entry = call.entry(state, find_guid(call, state)?[0])?;
+    // A GUID can have another id in each context, so the response names none.
     entry.id = None;
     Ok(to_json(&entry))
 }
@@ -99,6 +111,7 @@ pub(super) fn ids_of_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
     )
 }
 
+/// Lists the versions of the subjects that the caller may see, or with `latestOnly` the last of each.
 pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {
     let with_deleted = call.wants_deleted();
     let latest_only = call.query.flag("latestOnly");

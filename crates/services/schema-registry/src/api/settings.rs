@@ -1,4 +1,7 @@
 //! `/config`, `/mode` and `/contexts`.
+//!
+//! A context is a namespace for subjects. A scope is a subject, a context, or `GLOBAL`, which is above all contexts.
+//! The empty scope is the default context.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -17,6 +20,7 @@ fn inherits(call: &Call, scope: &str) -> bool {
     scope.is_empty() || scope == GLOBAL || call.path.parameters.is_empty() || call.query.flag("defaultToGlobal")
 }
 
+/// Returns the configuration that applies to the scope, with the registry's default level if it has none.
 pub(super) fn config(call: &Call, state: &State) -> Result<Vec<u8>> {
     let scope = call.scope();
     if state.own_config(&scope).is_none() && !inherits(call, &scope) {
@@ -26,6 +30,7 @@ pub(super) fn config(call: &Call, state: &State) -> Result<Vec<u8>> {
     Ok(to_json(&state.config(&scope).or_level(call.config.defaults.level)))
 }
 
+/// Builds the command that updates a scope's configuration. A request calls the level `compatibility`.
 pub(super) fn set_config(call: &Call, _: &State) -> Result<Command> {
     #[derive(Deserialize)]
     struct Request {
@@ -75,9 +80,11 @@ pub(super) fn delete_mode(call: &Call, _: &State) -> Result<Command> {
 /// A caller sees the contexts in which it may see a subject, or all with DESCRIBE on the cluster.
 pub(super) fn contexts(call: &Call, state: &State) -> Result<Vec<u8>> {
     let is_visible = |context: &&str| {
+        // A context's scope is its prefix without a name, such as `:.prod:`. Its ACLs are those of the cluster.
         let scope = subject::join(context, "");
         may_describe(&call.caller, &scope) || state.subjects(&scope).any(|name| may_describe(&call.caller, name))
     };
+    // The default context is always listed, and comes first.
     let named = state.contexts().filter(|context| *context != DEFAULT_CONTEXT).filter(is_visible);
     call.list([DEFAULT_CONTEXT].into_iter().chain(named))
 }

@@ -1,4 +1,7 @@
 //! Decides what a command writes. It only reads the state; the records change it when they are applied.
+//!
+//! The records are those of the compacted topic `_schemas`, which one registry writes at a time. A context is a
+//! namespace for subjects and ids, and a scope is a subject, a context or all of them.
 
 mod delete;
 mod register;
@@ -45,6 +48,7 @@ pub(crate) struct Decision {
     pub(crate) response: Value,
 }
 
+/// Returns the records and the response for a command, or the error that rejects it.
 pub(crate) fn decide(state: &State, defaults: Defaults, command: &Command) -> Result<Decision> {
     let mut decision = match command {
         Command::Register { subject, request, normalize } => {
@@ -58,10 +62,12 @@ pub(crate) fn decide(state: &State, defaults: Defaults, command: &Command) -> Re
         Command::DeleteMode { scope } => settings::delete_mode(state, defaults, scope),
         Command::DeleteContext { context } => delete::context(state, context),
     }?;
+
     let size = |(key, value): (Vec<u8>, Option<Vec<u8>>)| key.len() + value.map_or(0, |value| value.len());
     if decision.records.iter().any(|record| size(record.encode()) > MAX_RECORD_BYTES) {
         return Err(Code::TooLarge.with(format!("The stored record would exceed {MAX_RECORD_BYTES} bytes.")));
     }
+    // A tombstone can remove the last version with the highest id, and that id must never be assigned again.
     if decision.records.iter().any(|record| record.change == Change::Tombstone) {
         decision.records = protecting_ids(state, decision.records);
     }
@@ -70,19 +76,23 @@ pub(crate) fn decide(state: &State, defaults: Defaults, command: &Command) -> Re
 
 /// The records with which a new writer repairs what another registry has left in the topic.
 pub(crate) fn repairs(state: &State) -> Vec<Record> {
+    // An orphan is a deleted key whose record has no tombstone, so compaction would revive it.
     let orphans = state.orphans().take(MAX_ORPHANS).flat_map(|key| state.tombstones(Key::clone(key)));
     protecting_ids(state, orphans.collect())
 }
 
 /// Precedes the records with one for each context whose highest id no version would have after them.
+/// That record stores the id, so that it outlives compaction.
 fn protecting_ids(state: &State, records: Vec<Record>) -> Vec<Record> {
     let mut after = state.clone();
     for record in records.iter() {
+        // The timestamp does not matter in this copy.
         after.apply(record.clone(), 0);
     }
     after.highest_id_records().chain(records).collect()
 }
 
+/// Fails if the mode that applies to the scope is read-only. The empty scope is the default context.
 fn require_writable(state: &State, scope: &str) -> Result<()> {
     match state.mode(scope) {
         Mode::Readonly | Mode::ReadonlyOverride if scope.is_empty() => {

@@ -1,4 +1,8 @@
 //! Registers a schema under a subject.
+//!
+//! A context is a namespace for subjects and ids. A `Definition` is a schema's text with its type, references, metadata
+//! and rules. The `bool` of `state.versions` says whether soft-deleted versions count, and `state.uses` returns the
+//! versions that have an id.
 
 use std::sync::Arc;
 
@@ -12,6 +16,8 @@ use crate::records::{Change, Key, Record};
 use crate::state::{State, Version};
 use crate::subject::{self, DEFAULT_CONTEXT, context_of};
 
+/// Returns the live version that already has the schema, without any record. Otherwise it checks the schema and adds a
+/// version.
 pub(super) fn register(
     state: &State,
     defaults: Defaults,
@@ -22,9 +28,13 @@ pub(super) fn register(
     subject::validate(subject)?;
     let config = state.config(subject).or_level(defaults.level);
     let normalize = normalize || config.normalize == Some(true);
+    // Clients send 0 or -1 for no id and no version.
     let id = request.id.filter(|id| *id > 0);
     let number = request.version.filter(|number| *number > 0);
+    // In an import, the caller chooses the numbers, and the schema is stored without inheritance or a compatibility
+    // check.
     let imports = state.mode(subject).imports();
+    // The version that an existing match must have, if any. -1 means the latest.
     let wanted = match request.version {
         Some(-1) => state.versions(subject, false).last().map(|latest| latest.number),
         _ => number,
@@ -43,21 +53,25 @@ pub(super) fn register(
     if !normalize && let Some(decision) = existing(&definition) {
         return Ok(decision);
     }
+    // This replaces the text with the form that the registry stores.
     let schema = parse::canonicalize(state, subject, &mut definition, normalize)?;
     if let Some(decision) = existing(&definition) {
         return Ok(decision);
     }
     if !imports {
+        // The schema inherits metadata and rules from the latest version and from the configuration.
         definition = parse::with_inherited(state, subject, &config, &definition);
         if let Some(decision) = existing(&definition) {
             return Ok(decision);
         }
-        let twin = parse::find_equivalent(state, subject, request, &definition, &schema);
-        if let Some(decision) = twin.and_then(|version| existing(&version.definition)) {
+        // The subject may have the same schema in another form, such as with references instead of inlined types.
+        let equivalent = parse::find_equivalent(state, subject, request, &definition, &schema);
+        if let Some(decision) = equivalent.and_then(|version| existing(&version.definition)) {
             return Ok(decision);
         }
     }
 
+    // This check follows the lookups, so registering a known schema succeeds in read-only mode too.
     require_writable(state, subject)?;
     if let Some(rules) = &definition.rule_set {
         rules.validate()?;
@@ -66,8 +80,10 @@ pub(super) fn register(
         let (id, number) = imported_numbers(state, subject, &definition, id, number)?;
         return Ok(new_version(state, subject, id, number, definition));
     }
+
     require_live_references(state, subject, &definition)?;
     parse::validate_new(state, subject, &config, request)?;
+    // A request that names a version, or has inherited or sent this property, gets the new number in its metadata.
     if request.version.is_some_and(|number| number != 0) || definition.property(VERSION_PROPERTY).is_some() {
         let next = next_version(state, subject)?.to_string();
         definition.metadata.get_or_insert_default().properties.insert(VERSION_PROPERTY.to_owned(), next);
@@ -84,6 +100,7 @@ pub(super) fn register(
     Ok(new_version(state, subject, id, number, definition))
 }
 
+/// Fails if a reference names a version that is missing or soft-deleted.
 fn require_live_references(state: &State, subject: &str, definition: &Definition) -> Result<()> {
     for reference in &definition.references {
         let target = state.version(&subject::qualify(context_of(subject), &reference.subject), reference.version);
@@ -96,6 +113,7 @@ fn successor(number: i32, what: &str) -> Result<i32> {
     number.checked_add(1).ok_or_else(|| Code::NotPermitted.with(format!("The highest possible {what} is in use.")))
 }
 
+/// The number after the subject's last version. Soft-deleted versions keep their numbers.
 fn next_version(state: &State, subject: &str) -> Result<i32> {
     successor(state.versions(subject, true).last().map_or(0, |version| version.number), "version")
 }
@@ -109,9 +127,12 @@ fn assigned_numbers(
     number: Option<i32>,
 ) -> Result<(i32, i32)> {
     let context = context_of(subject);
+    // A schema that the context already has keeps its id. Different definitions can share a GUID, which is their hash,
+    // so they are compared.
     let has_definition =
         |id: &i32| state.uses(context, *id).next().is_some_and(|version| *version.definition == *definition);
     let known = state.ids(context, definition.guid()).filter(has_definition).last();
+    // `register` has found no version with this id and schema, and only an import may choose an id.
     if let Some(id) = id {
         return Err(
             match state.versions(subject, false).find(|version| *version.definition == *definition && version.id != id)
@@ -128,6 +149,7 @@ fn assigned_numbers(
             Code::InvalidSchema.with(format!("The next version is {next}; other numbers need the mode IMPORT."))
         );
     }
+    // A new id also lies above `id_floor`, up to which a restore or a failover may have lost schemas.
     Ok((known.map_or_else(|| successor(state.highest_id(context).max(state.id_floor()), "id"), Ok)?, next))
 }
 
@@ -153,16 +175,18 @@ fn imported_numbers(
     Ok((id, number))
 }
 
+/// The records that add a version, and the response.
 fn new_version(state: &State, subject: &str, id: i32, number: i32, definition: Definition) -> Decision {
     let response = response(id, number, &definition);
     let context = context_of(subject);
     let mut records = Vec::new();
+    // The first version in a named context also writes that context's record.
     if context != DEFAULT_CONTEXT && !state.is_declared(context) {
         records.push(Record::new(Key::Context(context.to_owned()), Change::Context));
     }
     let change = Change::Schema { id, definition: Arc::new(definition), is_deleted: false };
     records.push(Record::new(Key::Schema(subject.into(), number), change));
-    // The new version replaces the soft-deleted ones with the same id.
+    // The new version replaces the soft-deleted ones with the same id, except those that another version refers to.
     let replaced = state
         .versions(subject, true)
         .filter(|version| version.is_deleted && version.id == id && version.number < number);

@@ -1,4 +1,7 @@
 //! Sets and deletes the configuration and the mode of a scope.
+//!
+//! A scope is a subject, a context (a namespace for subjects), or `GLOBAL`. The empty scope is the default context. A
+//! scope without a setting of its own inherits that of the wider one.
 
 use serde_json::json;
 
@@ -10,6 +13,7 @@ use crate::records::{Change, Key, Record};
 use crate::state::State;
 use crate::subject::{self, GLOBAL};
 
+/// Updates the fields that `config` sets. The scope keeps its other fields.
 pub(super) fn set_config(state: &State, scope: &str, config: &Config) -> Result<Decision> {
     subject::validate_scope(scope)?;
     require_writable(state, scope)?;
@@ -31,9 +35,11 @@ pub(super) fn set_config(state: &State, scope: &str, config: &Config) -> Result<
     Ok(Decision { records: vec![Record::new(Key::Config(scope.to_owned()), Change::Config(merged.into()))], response })
 }
 
+/// Deletes the scope's own configuration, and responds with the one that has applied until now.
 pub(super) fn delete_config(state: &State, defaults: Defaults, scope: &str) -> Result<Decision> {
     let records = match state.own_config(scope) {
         Some(_) => state.tombstones(Key::Config(scope.to_owned())),
+        // The default context always exists, so having nothing to delete is no error.
         None if scope.is_empty() => Vec::new(),
         None => return Err(subject_not_found(scope)),
     };
@@ -41,6 +47,8 @@ pub(super) fn delete_config(state: &State, defaults: Defaults, scope: &str) -> R
     Ok(Decision { records, response: json!(state.config(scope).or_level(defaults.level)) })
 }
 
+/// Sets the scope's mode. Without `force`, a change to IMPORT needs a scope without live versions, and removes the
+/// soft-deleted ones, whose numbers the import may need.
 pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mode, force: bool) -> Result<Decision> {
     subject::validate_scope(scope)?;
     require_mutable(defaults)?;
@@ -56,7 +64,8 @@ pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mod
         }
         for version in state.versions_in(scope) {
             let outside = state.referrers(version).filter(|referrer| !subject::is_in_scope(&referrer.subject, scope));
-            require_unreferenced(version, outside, true)?;
+            let permanent = true;
+            require_unreferenced(version, outside, permanent)?;
         }
         // CLEAR_SUBJECT alone would leave the records of the soft-deleted versions in the topic.
         records.extend(state.versions_in(scope).flat_map(|version| state.tombstones(version.key())));
@@ -66,6 +75,7 @@ pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mod
     Ok(Decision { records, response: json!({"mode": mode}) })
 }
 
+/// Deletes the scope's own mode, and responds with the one that has applied until now.
 pub(super) fn delete_mode(state: &State, defaults: Defaults, scope: &str) -> Result<Decision> {
     require_mutable(defaults)?;
     let (records, mode) = match state.own_mode(scope) {

@@ -3,6 +3,9 @@
 //! That happens if its token expires during a pause, because it then sends no heartbeats. It joins again with the next
 //! request's token. Where it gets a partition back and nobody has moved the group's offset, it continues as if it had
 //! never left.
+//!
+//! An instance is a consumer of API v2. Its ledger tracks which records the caller has confirmed. A partition's commit
+//! point is the offset after them, and its progress is what the caller has been sent of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,6 +42,7 @@ fn reassigned() -> Error {
 }
 
 impl Task {
+    /// Commits the commit points that have changed since the last automatic commit, and waits at most `limit` for that.
     pub(super) async fn auto_commit(&mut self, limit: Duration) {
         let points = self.ledger.lock().commit_points(self.consumer.positions());
         let changed = points.iter().filter(|(partition, point)| self.committed.get(partition) != Some(point));
@@ -55,6 +59,7 @@ impl Task {
 
     /// The automatic commit before partitions are given up. It fails if confirmed records stay uncommitted.
     pub(super) async fn last_commit(&mut self) -> Result<()> {
+        // No confirmed record is at stake, so a failure of this commit is not reported.
         if self.ledger.lock().uncommitted().is_empty() {
             self.auto_commit(LAST_COMMIT_TIMEOUT).await;
             return Ok(());
@@ -73,9 +78,11 @@ impl Task {
 
     /// Commits for a request. If the group has moved on, it waits for the new assignment and commits what it has kept.
     pub(super) async fn commit(&mut self, commit: Commit) -> Result<()> {
-        // A rebalance can make the ledger forget these records without committing them.
+        // A rebalance can make the ledger forget these offsets without committing them, so they are noted for the check
+        // after a rejoin.
         let confirmed = self.ledger.lock().uncommitted();
         let mut has_rejoined = self.ledger.lock().is_interrupted();
+        // It stays true as long as no record that the caller was sent will be delivered again.
         let mut is_complete = true;
         for _ in 0..MAX_ATTEMPTS {
             self.until_assigned().await?;
@@ -89,12 +96,15 @@ impl Task {
             match self.consumer.commit_offsets(offsets.clone()).await {
                 Ok(()) => {
                     self.ledger.lock().note_commit(&offsets);
+                    // `kept_offsets` has checked the given offsets, and without a rejoin no partition was lost.
                     if matches!(commit, Commit::Given(_)) || !has_rejoined {
                         return Ok(());
                     }
                     is_complete &= self.has_group_reached(&confirmed).await?;
                     return if is_complete { Ok(()) } else { Err(reassigned()) };
                 }
+                // The group has dropped the instance or is rebalancing. Only a subscription gets a new assignment to
+                // wait for.
                 Err(CommitError::Fenced(_) | CommitError::Rebalancing)
                     if matches!(self.mode, Mode::Topics(_) | Mode::Pattern(_)) =>
                 {
@@ -127,7 +137,7 @@ impl Task {
         Ok(wanted.iter().all(|(partition, wanted)| offsets.get(partition).is_some_and(|offset| offset >= wanted)))
     }
 
-    /// It leaves out the partitions without a committed offset.
+    /// Fetches the group's committed offsets. It leaves out the partitions without one.
     async fn group_offsets(&mut self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>> {
         let admin = self.consumer.admin().within(LOOKUP_TIMEOUT);
         let group = self.consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
@@ -142,6 +152,7 @@ impl Task {
         Ok(offsets)
     }
 
+    /// Polls until the instance has a new assignment, if it is rejoining. It fails after `REJOIN_TIMEOUT`.
     async fn until_assigned(&mut self) -> Result<()> {
         let deadline = Instant::now() + REJOIN_TIMEOUT;
         while self.ledger.lock().is_rejoining {
@@ -153,6 +164,7 @@ impl Task {
                 self.ledger.lock().is_rejoining = self.consumer.assignment().is_empty();
                 return Err(Code::Retriable.with("the instance is still joining its group; retry later"));
             }
+            // With the partitions paused, the poll only follows the group. `None` means that it has failed.
             self.pause();
             if self.poll(REJOIN_POLL_TIMEOUT).await.is_none() {
                 sleep(ERROR_PAUSE).await;
@@ -177,6 +189,8 @@ impl Task {
         let mut is_complete = true;
         for (partition, progress) in lost {
             let offset = offsets.get(&partition).copied();
+            // The instance continues where the caller was if it has the partition again and no other member has
+            // committed in it.
             let is_unmoved = assignment.contains(&partition)
                 && match offset {
                     Some(offset) => progress.is_unmoved(offset),
@@ -189,6 +203,7 @@ impl Task {
                 ledger.buffer.retain(|record| record.partition != partition);
                 ledger.progress.insert(partition, Progress { is_lost: false, ..progress });
             } else {
+                // Nothing is repeated if another member has committed past what the caller was sent.
                 is_complete &= offset.is_some_and(|offset| offset >= progress.next);
                 // Buffered records are from the new assignment, and the consumer's position is behind them.
                 ledger.unconfirmed.remove(&partition);
@@ -199,7 +214,8 @@ impl Task {
     }
 }
 
-/// Without a committed offset, only a record shows that the topic has not been deleted and created again.
+/// Whether the partition still has a record with the timestamp of the first one that was sent. Without a committed
+/// offset, only a record shows that the topic has not been deleted and created again.
 async fn has_first_record(admin: &Admin, partition: &TopicPartition, progress: Progress) -> bool {
     let (_, timestamp) = progress.first;
     let lookup = [(partition.clone(), OffsetSpec::Timestamp(timestamp))];
