@@ -128,6 +128,7 @@ impl Profile {
                 store.write(&changes.name, &changes.applied_to(pairs)?)?;
                 done(&mut report, Some(&changes.name), "changed");
             }
+            // With `--none` there is no name, which clears the current profile.
             Verb::Use { name, .. } => {
                 name.iter().try_for_each(|name| store.require(name))?;
                 store.set_current(name.as_deref())?;
@@ -146,21 +147,26 @@ impl Profile {
     }
 }
 
+/// Reports what has happened to a profile. There is no name after `use --none`.
 fn done(report: &mut Report, name: Option<&str>, what: &str) {
     report.line(name.map_or_else(|| "there is no current profile".to_owned(), |name| format!("{name}: {what}")));
     report.set("name", name);
 }
 
+/// Removes the keys of `--unset`, each by its Java or its librdkafka name. Fails for one that the profile lacks.
 fn without(mut pairs: Pairs, keys: &[String]) -> Result<Pairs, Failure> {
     for key in keys {
-        let java = vltava_client::config::with_java_names([(key, "")]).swap_remove(0).0;
-        let index = pairs.iter().position(|(name, _)| *name == java || name == key);
+        // `with_java_names` translates pairs, so the key gets an empty value.
+        let java_name = vltava_client::config::with_java_names([(key, "")]).swap_remove(0).0;
+        let index = pairs.iter().position(|(name, _)| *name == java_name || name == key);
         pairs.remove(index.ok_or_else(|| Failure::new(format!("--unset {key}: the profile has no such key")))?);
     }
     Ok(pairs)
 }
 
 impl Changes {
+    /// A profile's settings with these changes on top: first the file of `--command-config`, and then the flags. It
+    /// makes paths absolute, and warns of misspelt keys.
     fn applied_to(&self, mut pairs: Pairs) -> Result<Pairs, Failure> {
         if let Some(file) = &self.command_config {
             settings::overlay(&mut pairs, pairs::properties(file)?);
@@ -181,6 +187,7 @@ impl Changes {
         for (key, value) in &mut pairs {
             // The profile is used from any working directory.
             let is_path = key.ends_with(".location") || key.ends_with(".file");
+            // A `${provider:key}` variable is resolved only when the profile is used.
             if is_path && !value.is_empty() && !config::has_variable(value) {
                 *value = std::path::absolute(value.trim())?.display().to_string();
             }
@@ -217,6 +224,7 @@ fn show(store: &Store, name: Option<String>, report: &mut Report) -> Result<(), 
     let mut table = Table::new(&["KEY", "VALUE"]);
     let mut document = Map::new();
     for (key, value) in store.read(&name)? {
+        // A secret becomes `None`, which is null in JSON.
         let value = Some(value).filter(|value| !is_secret(&key, value));
         table.row([key.as_str(), value.as_deref().unwrap_or("(hidden)")]);
         document.insert(key, value.into());

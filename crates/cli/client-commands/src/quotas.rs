@@ -106,9 +106,11 @@ const KEYS: [&str; 5] = [
 struct Limit {
     key: String,
     number: f64,
+    /// A warning if the number is probably not what was meant, such as `request_percentage=0.5`.
     doubt: Option<String>,
 }
 
+/// Parses `KEY=NUMBER`. The number may have a unit, as in `1MiB`.
 fn limit(text: &str) -> Result<Limit, String> {
     let (key, typed) = parse::pair(text)?;
     let value = config::units::plain(&key, &typed);
@@ -117,6 +119,7 @@ fn limit(text: &str) -> Result<Limit, String> {
 }
 
 impl EntityFlags {
+    /// The entity that the flags select. A part without a name is the default of its kind.
     fn entity(&self) -> QuotaEntity {
         let parts = [
             (QuotaEntityKind::User, &self.user, self.user_default),
@@ -132,6 +135,7 @@ impl Quotas {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Quotas { mut connect, verb } = self;
+        // A destructive command says which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Alter(_));
         connect.run(async |admin: Admin| match verb {
             Verb::Describe(verb) => verb.run(&admin).await,
@@ -144,6 +148,7 @@ impl Describe {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let QuotaEntity(parts) = self.entity_flags.entity();
         let parts = parts.into_iter().map(|(kind, name)| (kind, name.map_or(QuotaMatch::Default, QuotaMatch::Exactly)));
+        // A filter that is not strict also matches entities with further parts, such as a user with a client id.
         let filter = QuotaFilter { parts: parts.collect(), is_strict: false };
         let mut report = Report::new();
         let mut documents = Vec::new();
@@ -169,6 +174,7 @@ impl Alter {
             ));
         }
 
+        // `None` removes a quota.
         let mut changes: BTreeMap<String, Option<f64>> =
             self.changes.delete.into_iter().map(|key| (key, None)).collect();
         for Limit { key, number, .. } in &self.changes.set {
@@ -181,7 +187,7 @@ impl Alter {
         }
 
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
-        let said = if self.validate_only { "would be changed" } else { "changed" };
+        let verb = if self.validate_only { "would be changed" } else { "changed" };
         let mut report = Report::new();
         let mut altered = Vec::new();
         for (entity, outcome) in admin.alter_client_quotas([(entity, changes.into_iter().collect())], execution).await {
@@ -190,11 +196,12 @@ impl Alter {
                     for doubt in self.changes.set.iter().flat_map(|limit| &limit.doubt) {
                         terminal::warn(doubt);
                     }
-                    // A document has only the quotas of its user alone.
+                    // An owner, who manages the user with `vltava apply`, would undo this change. Its document has only
+                    // the quotas of the user alone, so an entity with a client id gets no warning.
                     let user = entity.0.get(&QuotaEntityKind::User).filter(|_| entity.0.len() == 1);
                     let principals = user.into_iter().flatten().map(|name| format!("User:{name}")).collect();
                     crate::ownership::warn(admin, crate::ownership::USER, principals).await;
-                    report.line(format!("quotas of {entity}: {said}"));
+                    report.line(format!("quotas of {entity}: {verb}"));
                     altered.push(json!({ "entity": document(&entity), "altered": !self.validate_only }));
                 }
                 Err(error) => report.fail("quotas of", &entity, &error),
@@ -206,7 +213,7 @@ impl Alter {
     }
 }
 
-/// By the kind; null is the default.
+/// The entity in the JSON output: its name for each kind, where null is the default.
 fn document(entity: &QuotaEntity) -> Value {
     entity.0.iter().map(|(kind, name)| (kind.name().to_owned(), json!(name))).collect()
 }

@@ -1,4 +1,8 @@
 //! Which column of a CSV row, or which member of a JSON object, becomes the key, the timestamp or a part of the value.
+//!
+//! A `Table` has the types that a schema gives to a key or a value, and a `Field` is one of them. `Field::json` turns a
+//! cell into JSON of that type, and returns `None` to leave the field out. `Notes` collects the assumptions that were
+//! made about a column, each of which gets one warning. An *export* is the output of `consume --csv`.
 
 use clap::Args;
 use config::text::excerpt;
@@ -53,6 +57,7 @@ impl ColumnFlags {
         self.named().next().is_some()
     }
 
+    /// Every column that a flag names, including those of `--skip-column`.
     fn named(&self) -> impl Iterator<Item = &String> {
         let sources = [&self.key_column, &self.timestamp_column, &self.partition_column, &self.value_column];
         sources.into_iter().flatten().chain(&self.skip_column)
@@ -63,6 +68,7 @@ impl ColumnFlags {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mapping {
     pub(super) flags: ColumnFlags,
+    /// `None` if the key has no schema. The same holds for `value`.
     pub(super) key: Option<Table>,
     pub(super) value: Option<Table>,
 }
@@ -113,6 +119,7 @@ enum Role {
 
 impl Mapping {
     /// The name of a column in the value, or `None` if it is left out.
+    /// `has_column` tells whether the input has a column of the given name.
     fn member_name<'n>(&self, name: &'n str, has_column: &dyn Fn(&str) -> bool) -> Option<&'n str> {
         let flags = &self.flags;
         let is_declared = |name: &str| self.value.as_ref().is_some_and(|table| table.declared(name).is_some());
@@ -126,21 +133,26 @@ impl Mapping {
             return Some(field);
         }
 
+        // The column of the key, the timestamp or the partition also stays in the value if the schema has it, or if the
+        // value takes any member and the column does not have an export's name for that source.
         let sources = [
             (&flags.key_column, "key"),
             (&flags.timestamp_column, "timestamp"),
             (&flags.partition_column, "partition"),
         ];
-        let Some((_, usual)) = sources.iter().find(|(column, _)| column.as_deref() == Some(name)) else {
+        let Some((_, export_name)) = sources.iter().find(|(column, _)| column.as_deref() == Some(name)) else {
             return Some(name);
         };
+        // `other` is the type of undeclared fields, if the schema allows them.
         let takes_any = self.value.as_ref().is_none_or(|table| table.other.is_some());
         let has_other_case = self.value.as_ref().is_some_and(|table| table.in_other_case(name).is_some());
-        let stays = is_declared(name) || has_other_case || (takes_any && name != *usual);
+        let stays = is_declared(name) || has_other_case || (takes_any && name != *export_name);
+        // If the input also has `value.NAME`, that column becomes the member instead.
         (stays && !has_column(&format!("value.{name}"))).then_some(name)
     }
 
     /// Moves the members of a JSON value that the flags name, and removes those that it has from `unseen`.
+    /// `unseen` lists the names of `--skip-column` that no value has had so far.
     pub(super) fn apply_to_object(
         &self,
         record: &mut Outgoing,
@@ -148,6 +160,8 @@ impl Mapping {
         notes: &mut Notes,
     ) -> Result<(), String> {
         let value = record.value.as_deref().unwrap_or_default();
+        // The first parse only checks that the value is valid JSON. `members` splits an object into names and JSON
+        // texts.
         let members = serde_json::from_slice::<&RawValue>(value).ok().and(record_filter::members(value));
         let members = members.ok_or("the value is not a JSON object, so it has no columns; for CSV, add --csv")?;
         let members: Vec<_> =
@@ -160,14 +174,17 @@ impl Mapping {
             let json = required(name)?;
             record.key = match &self.key {
                 _ if json == "null" => None,
+                // The key's schema is a record with a field of this name, so the member is wrapped in an object.
                 Some(table) if table.declared(name).is_some() => Some(format!("{{{}:{json}}}", quoted(name)).into()),
                 Some(_) => Some(json.into()),
                 None if let Some(typed) = self.typed_key(name, json) => Some(typed.into()),
+                // Without a schema, a string loses its quotes, and `{"base64": …}` becomes its bytes.
                 None => json::to_bytes(serde_json::from_str(json).map_err(|error| error.to_string())?)?,
             };
         }
         if let Some(name) = &self.flags.timestamp_column {
             let json = required(name)?;
+            // A string gives its content, null gives empty text, and a number stays as it is written.
             let text = serde_json::from_str::<Option<String>>(json).map_or(json.to_owned(), Option::unwrap_or_default);
             record.timestamp_ms = self.timestamp_ms(&text, notes).map_err(|why| format!("{name}: {why}"))?;
         }
@@ -175,17 +192,21 @@ impl Mapping {
             record.partition = partition(required(name)?.trim_matches('"')).map_err(|why| format!("{name}: {why}"))?;
         }
 
-        let names: Vec<_> =
+        // The value is rewritten only if a member is renamed or left out. Otherwise it keeps its exact bytes.
+        let new_names: Vec<_> =
             members.iter().map(|(written, _)| self.member_name(written, &|name| member(name).is_some())).collect();
-        if names.iter().zip(&members).any(|(new, (old, _))| *new != Some(&**old)) {
-            let kept =
-                names.iter().zip(&members).filter_map(|(name, (_, json))| Some(format!("{}:{json}", quoted((*name)?))));
+        if new_names.iter().zip(&members).any(|(new, (old, _))| *new != Some(&**old)) {
+            let kept = new_names
+                .iter()
+                .zip(&members)
+                .filter_map(|(name, (_, json))| Some(format!("{}:{json}", quoted((*name)?))));
             record.value = Some(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")).into());
         }
         Ok(())
     }
 
     /// A key must agree with its member of the value, which has `130` for `130.0`.
+    /// Returns the key as the value's schema writes it, or `None` unless that field is an integer or a boolean.
     fn typed_key(&self, name: &str, json: &str) -> Option<String> {
         let field = self
             .value
@@ -193,10 +214,12 @@ impl Mapping {
             .declared(name)
             .filter(|field| matches!(field.types[..], [Type::Integer(_) | Type::Boolean]))?;
         let cell = Cell { text: json.into(), is_quoted: false };
+        // JSON numbers always have a decimal point, whatever the flags say.
         let notation = Notation { decimal_point: true, ..Notation::default() };
         field.json(&cell, &notation, &mut Notes::default()).ok().flatten().map(String::from)
     }
 
+    /// Parses a timestamp cell. `None` if it is empty, R's `NA` or the text of `--null`.
     fn timestamp_ms(&self, text: &str, notes: &mut Notes) -> Result<Option<i64>, String> {
         let notation = &self.flags.notation;
         let text = text.trim();
@@ -208,6 +231,7 @@ impl Mapping {
     }
 
     /// A whole key or value. Without a schema it is the cell's text, or the bytes of `{"base64": "…"}`.
+    /// `table` is the schema of that key or value. `None` is a null key or a tombstone.
     fn whole(&self, table: Option<&Table>, column: &mut Column, cell: &Cell<'_>) -> Result<Option<Vec<u8>>, String> {
         let notation = &self.flags.notation;
         if !cell.is_quoted && (cell.text.is_empty() || notation.null.as_deref() == Some(&*cell.text)) {
@@ -215,6 +239,8 @@ impl Mapping {
         }
         let Some(table) = table else {
             // A key must agree with its member of the value, which has `130` for `130.0`.
+            // This applies only to numbers, booleans and null. `text_type` is the branch of a field that takes any
+            // text.
             if let Role::Member(_, field) | Role::Index(_, field) = &column.role
                 && field.text_type().is_none()
                 && let Ok(json) = field.json(cell, notation, &mut column.notes)
@@ -223,12 +249,14 @@ impl Mapping {
                 return Ok(json.filter(|json| json != "null").map(|json| json.into_owned().into_bytes()));
             }
             if column.is_key {
+                // This warns if a word such as `NA` or `NULL` is sent as text.
                 column.notes.add_if_not_available(cell, notation);
             }
             return Ok(Some(json::base64_bytes(&cell.text).unwrap_or_else(|| cell.text.as_bytes().to_vec())));
         };
         // A key is often a record with the one field that the column is named after.
         let field = table.declared(&column.name).or_else(|| table.in_other_case(&column.name));
+        // A cell that is a JSON object is already the whole record.
         let field = field.filter(|_| !cell.text.starts_with('{'));
         let json = field.unwrap_or(&table.whole).json(cell, notation, &mut column.notes)?;
         Ok(json.map(|json| match field {
@@ -238,30 +266,35 @@ impl Mapping {
     }
 
     /// The field for a property that has no type in its JSON Schema, if the file or a flag tells text from other values.
+    /// It takes the type from each cell, as `--infer-types` does. `None` leaves `field` in use.
     fn inferred(&self, field: &Field) -> Option<Field> {
         let has_types = self.flags.notation.quotes_text || self.flags.infer_types;
+        // A required property cannot be left out, so its empty cell becomes null.
         let null = if field.absence == Absence::Invalid { Null::Allowed } else { Null::Omitted };
+        // Only a field without a type has `Null::Marked`, for which an empty cell is empty text.
         (has_types && self.value.is_some() && field.null == Null::Marked).then(|| Field { null, ..Field::inferred() })
     }
 
     /// Fails for an export of fields such as `value.age`. It quotes its numbers, so only a schema restores its values.
+    /// It only warns if the header may be from another program. `names` are the header's columns.
     fn check_paths(&self, names: &[&str], warn: &dyn Fn(&str)) -> Result<(), String> {
         if self.value.is_some() || self.flags.value_column.is_some() {
             return Ok(());
         }
+        // A path is a column that would become a member with `value.` still in its name.
         let is_path = |name: &&str| name.starts_with("value.") && self.member_name(name, &|_| false) == Some(*name);
         let Some(path) = names.iter().copied().find(is_path) else { return Ok(()) };
         let remedy = "for the original names and numbers, add a schema, or export with --fields 'value.*' or \
                       'value.NAME as NAME'";
 
         // R also writes such names, as `value.x`, but beside others. `value.*` writes one if the short name is taken.
-        let is_field = |name: &&str| {
+        let is_export_field = |name: &&str| {
             let root = name.split(['.', '[']).next().unwrap_or_default();
             USUAL_EXPORT.contains(&root) || ["topic", "header"].contains(&root)
         };
         let is_taken = path.strip_prefix("value.").is_some_and(|short| names.contains(&short));
         let path = excerpt(path);
-        if names.iter().all(is_field) && !is_taken {
+        if names.iter().all(is_export_field) && !is_taken {
             return Err(format!(
                 "the column '{path}' would become a member of that name; {remedy}. To keep the name, remove its quotes"
             ));
@@ -270,9 +303,13 @@ impl Mapping {
         Ok(())
     }
 
+    /// Decides what the column `name` contributes to the value. `is_index` is true for a first column that had no name,
+    /// and `names` is the whole header. Fails if the schema has no field for the column.
     fn role(&self, name: &str, is_index: bool, names: &[&str]) -> Result<Role, String> {
         let flags = &self.flags;
         if let Some(value) = &flags.value_column {
+            // With `--value-column`, all other columns are left out. Those that a flag uses, or that give a record's
+            // position in an export, need no warning.
             let is_known = flags.named().any(|named| named == name) || ["topic", "partition", "offset"].contains(&name);
             return Ok(match () {
                 () if value == name => Role::Value,
@@ -283,6 +320,7 @@ impl Mapping {
         let Some(member) = self.member_name(name, &|name| names.contains(&name)) else { return Ok(Role::Skipped) };
         let (member, field) = match &self.value {
             Some(table) => match table.declared(member) {
+                // A field whose name differs only in case takes the column, unless it has a column of its own.
                 None if let Some(field) =
                     table.in_other_case(member).filter(|field| !names.contains(&&*field.name)) =>
                 {
@@ -293,6 +331,7 @@ impl Mapping {
             None if flags.infer_types => (member, Some(Field::inferred())),
             None => (member, Some(Field::untyped())),
         };
+
         match (field, is_index) {
             (Some(field), false) => Ok(Role::Member(quoted(member), field)),
             (Some(field), true) => Ok(Role::Index(quoted(member), field)),
@@ -300,6 +339,7 @@ impl Mapping {
             (None, false) => {
                 let declared = self.value.iter().flat_map(Table::fields).map(|field| field.name.as_str());
                 let unused = declared.filter(|field| !names.contains(field));
+                // The message suggests the most similar field that has no column yet.
                 let remedy = config::nearest_of(unused, name).map(|field| format!("rename it to '{field}', or "));
                 let name = excerpt(name);
                 Err(format!(
@@ -313,17 +353,20 @@ impl Mapping {
 
 impl Columns {
     /// Checks the header against the flags and the schema. The error has every mistake in it.
+    /// `is_quoted` is true if every name in the header has quotes.
     pub(super) fn new(
         mut mapping: Mapping,
         header: &[&str],
         is_quoted: bool,
         warn: &dyn Fn(&str),
     ) -> Result<Columns, Vec<String>> {
+        // A quoted header suggests that only text has quotes. `learn_quoting` corrects this if the rows show otherwise.
         mapping.flags.notation.quotes_text = is_quoted;
-        let index =
+        let index_name =
             INDEX_NAMES.into_iter().find(|name| header.len() > 1 && header[0].is_empty() && !header.contains(name));
-        let has_index = index.is_some();
-        let names: Vec<&str> = (0..).zip(header).map(|(at, name)| index.filter(|_| at == 0).unwrap_or(name)).collect();
+        let has_index = index_name.is_some();
+        let names: Vec<&str> =
+            (0..).zip(header).map(|(at, name)| index_name.filter(|_| at == 0).unwrap_or(name)).collect();
         let flags = &mapping.flags;
         if names == USUAL_EXPORT && !flags.names_columns() {
             warn(
@@ -340,10 +383,12 @@ impl Columns {
         if is_quoted {
             errors.extend(mapping.check_paths(&names, warn).err());
         }
+        // The web console's CSV export has these two columns, which say how each key and value is encoded.
         if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|name| names.contains(name)) {
             errors
                 .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
         }
+
         let mut columns = Vec::new();
         let mut seen = std::collections::BTreeSet::new();
         for (at, &name) in names.iter().enumerate() {
@@ -355,6 +400,7 @@ impl Columns {
                 _ => mapping.role(name, at == 0 && has_index, &names),
             };
             columns.push(Column {
+                // Messages call a column without a name by its number.
                 name: if name.is_empty() { (at + 1).to_string() } else { name.to_owned() },
                 is_key: flags.key_column.as_deref() == Some(name),
                 is_timestamp: flags.timestamp_column.as_deref() == Some(name),
@@ -365,11 +411,15 @@ impl Columns {
         }
 
         if mapping.value.as_ref().is_some_and(|table| !table.fields().is_empty()) {
+            // The field that stands for undeclared members has an empty name.
             let is_extra = |column: &&Column| matches!(&column.role, Role::Member(_, field) if field.name.is_empty());
             for column in columns.iter().filter(is_extra) {
                 warn(&format!("the schema does not declare the column '{}', but allows it", excerpt(&column.name)));
             }
         }
+
+        // `absence` is what a consumer gets for a field that a record leaves out. With `--value-column`, one cell has
+        // all fields, so none needs a column.
         let fields = mapping.value.iter().flat_map(Table::fields).filter(|_| flags.value_column.is_none());
         let is_given = |field: &Field| {
             columns.iter().any(
@@ -388,6 +438,7 @@ impl Columns {
         if !errors.is_empty() {
             return Err(errors);
         }
+
         let quoting = match is_quoted {
             true if names.iter().any(|name| name.starts_with("value.")) => Quoting::Text,
             true => Quoting::Header,
@@ -398,12 +449,14 @@ impl Columns {
         Ok(columns)
     }
 
+    /// Warns of `--decimal-comma` and `--date-format` if no column has a type that they apply to.
     fn warn_of_unused_flags(&self, warn: &dyn Fn(&str)) {
         let mapping = &self.mapping;
         let members = self.columns.iter().filter_map(|column| match &column.role {
             Role::Member(_, field) | Role::Index(_, field) => Some(field),
             _ => None,
         });
+        // A cell that is a whole key or value gets its type from the schema, and not from its column's role.
         let wholes =
             mapping.key.iter().chain(&mapping.value).flat_map(|table| table.fields().iter().chain([&table.whole]));
         let types: Vec<&Type> = members.chain(wholes).flat_map(|field| &field.types).collect();
@@ -431,22 +484,27 @@ impl Columns {
             && matches!(&self.columns[..], [Column { role: Role::Member(_, field), .. }] if is_nullable_text(field))
     }
 
+    /// Infers from one more row what the file's quotes mean, and warns if they give cells a type that the user may not
+    /// expect.
     fn learn_quoting(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) {
         let Mapping { flags, value, .. } = &self.mapping;
+        // Whether the row has a number in a member that `is_meant` selects.
         let has_number = |is_meant: &dyn Fn(&Field, &Cell<'_>) -> bool| {
             self.columns.iter().zip(cells).any(|(column, cell)| {
                 matches!(&column.role, Role::Member(_, field) if is_meant(field, cell))
                     && is_number(&cell.text, &flags.notation)
             })
         };
-        let is_open = matches!(self.quoting, Quoting::Unknown | Quoting::Header);
-        if is_open
+        let is_undecided = matches!(self.quoting, Quoting::Unknown | Quoting::Header);
+        if is_undecided
             && cells.iter().all(|cell| cell.is_quoted || cell.text.is_empty())
             && has_number(&|field, _| field.text_type().is_none())
         {
+            // A number has quotes although its field takes no text, so the file quotes everything.
             self.quoting = Quoting::All;
             self.mapping.flags.notation.quotes_text = false;
-        } else if is_open && value.is_none() && cells.iter().all(|cell| cell.is_quoted) {
+        } else if is_undecided && value.is_none() && cells.iter().all(|cell| cell.is_quoted) {
+            // Without a schema, nothing shows whether the quotes mean text, so the file stays undecided.
             let is_null = |cell: &Cell<'_>| flags.notation.null.as_deref() == Some(&*cell.text);
             if (flags.infer_types && has_number(&|_, _| true)) || cells.iter().any(is_null) {
                 warn("cells in quotes stay text, also with --infer-types and --null; a schema gives them types");
@@ -457,6 +515,7 @@ impl Columns {
             && cells.iter().any(|cell| cell.is_quoted)
             && has_number(&|_, cell| !cell.is_quoted)
         {
+            // The row quotes some cells, but not a number. Deciding here also limits the warning to one.
             self.quoting = Quoting::Text;
             warn("numbers are sent as text; --infer-types or a schema keeps them numbers");
         }
@@ -467,6 +526,7 @@ impl Columns {
         self.learn_quoting(cells, warn);
         let mapping = &self.mapping;
         let mut record = Outgoing::default();
+        // The 16 bytes are an estimate for a member's name and punctuation.
         let mut object = String::with_capacity(cells.iter().map(|cell| cell.text.len() + 16).sum());
         let mut errors = Vec::new();
 
@@ -488,6 +548,7 @@ impl Columns {
             }
         }
 
+        // `Column::read` has appended the members to `object`, which only lacks its closing brace.
         if mapping.flags.value_column.is_none() {
             let mut members = self
                 .columns
@@ -495,6 +556,7 @@ impl Columns {
                 .zip(cells)
                 .filter(|(column, _)| matches!(column.role, Role::Member(..)) && !column.is_key && !column.is_timestamp)
                 .peekable();
+            // Such a row may be meant as a tombstone.
             if record.key.is_some()
                 && members.peek().is_some()
                 && members.all(|(_, cell)| !cell.is_quoted && cell.text.is_empty())
@@ -511,10 +573,12 @@ impl Columns {
 
 impl Column {
     /// The cell of a file that quotes everything. `None` if its quotes count all the same.
+    /// The result has no quotes, so that it can be a number or null.
     fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>, has_quoted_header: bool) -> Option<Cell<'c>> {
         if cell.is_quoted && cell.text.is_empty() {
             let notation = &mapping.flags.notation;
             // PostgreSQL's FORCE_QUOTE leaves the header and null without quotes.
+            // In that case, and if `--null` gives null a marker of its own, `""` is empty text.
             if !has_quoted_header || notation.null.as_deref() == Some("") || notation.marks_every_null() {
                 return None;
             }
@@ -525,6 +589,7 @@ impl Column {
         Some(Cell { text: (*cell.text).into(), is_quoted: false })
     }
 
+    /// Puts one cell into the record. A member of the value is appended to `object`, the JSON text so far.
     fn read(
         &mut self,
         mapping: &Mapping,

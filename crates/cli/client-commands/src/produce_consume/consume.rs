@@ -162,6 +162,7 @@ enum Point {
     Last(usize),
 }
 
+/// Parses `--from`, which also takes `-N` for the last N records.
 fn start(text: &str) -> Result<Point, String> {
     let count = text.strip_prefix('-').and_then(|count| count.parse().ok());
     count.map_or_else(|| point(text), |count| Ok(Point::Last(count)))
@@ -169,6 +170,7 @@ fn start(text: &str) -> Result<Point, String> {
 
 /// Numbers are offsets here, unless they are too large to be: then they are milliseconds since 1970.
 fn point(text: &str) -> Result<Point, String> {
+    // This is in September 2001.
     const FIRST_TIME_MS: i64 = 1_000_000_000_000;
     match text.parse::<i64>() {
         Ok(offset) if (0..FIRST_TIME_MS).contains(&offset) => Ok(Point::Offset(offset)),
@@ -189,13 +191,16 @@ impl Consume {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         self.topics = patterns::expand(&settings, &self.topics)?;
 
+        // The selector decides which records match the filter, and the printer formats them.
         let mut selector = Selector::new(filter, &settings, self.raw)?;
         let mut printer = Printer::new(form, &settings, self.raw)?;
-        let read = block_on_workers(async {
+        let outcome = block_on_workers(async {
             if !self.share {
                 return self.read(&settings, &mut selector, &mut printer).await;
             }
-            printer.print_header(false)?;
+            // A share group delivers records only once, so no first pass has collected the CSV columns.
+            let is_surveyed = false;
+            printer.print_header(is_surveyed)?;
             let mut count = 0;
             let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
                 show_progress(&mut count);
@@ -206,11 +211,13 @@ impl Consume {
             };
             self.read_shared(&settings, print).await
         });
+
+        // The progress lines are erased before an error is printed.
         selector.end_progress();
         if terminal::output_is_file() {
             terminal::end_progress();
         }
-        read?;
+        outcome?;
         selector.note_if_none_matched();
         printer.finish();
         Ok(ExitCode::SUCCESS)
@@ -246,12 +253,14 @@ impl Consume {
             }
             _ => {}
         }
+        // `--last 0 --follow` is useful, because it prints the records that arrive later.
         if self.count == Some(0) || (self.last == Some(0) && !self.follow) {
             terminal::warn("a count of 0 prints nothing; omit the flag to print all records");
         }
         Ok(())
     }
 
+    /// The output format that the flags select. The default is the value and a line feed.
     fn form(&self) -> Result<Form, Failure> {
         Ok(match (&self.fields, &self.format) {
             (fields, _) if self.csv => Form::Csv(Chosen::parse(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
@@ -263,6 +272,7 @@ impl Consume {
         })
     }
 
+    /// Reads and prints the records with an ordinary consumer, with or without a group.
     async fn read(
         &self,
         settings: &Settings,
@@ -271,9 +281,11 @@ impl Consume {
     ) -> Result<Outcome, Failure> {
         let config = self.config(settings)?;
         let consumer = Consumer::new(config.clone())?;
+        // With a timeout from the user, the command waits that long for the cluster, so it says why it waits.
         if settings.is_patient {
             warn_while_unreachable(consumer.admin());
         }
+
         let commits = self.group_to_join(&config).is_some();
         if !commits && config.group_id.is_some() {
             terminal::warn(
@@ -283,6 +295,7 @@ impl Consume {
         if !commits && !self.follow && self.from == Some(Point::Spec(OffsetSpec::Latest)) {
             terminal::warn("--from latest prints nothing without --follow");
         }
+
         let outcome = self.print_all(consumer, config, selector, printer).await?;
         // An incomplete export looks like a complete one.
         if outcome.is_interrupted && self.is_lookup() && !self.follow && !commits {
@@ -301,9 +314,11 @@ impl Consume {
         self.key.is_some() || !self.filter.is_empty()
     }
 
+    /// The consumer's configuration: the settings from profiles, files and `--set`, merged with the flags.
     fn config(&self, settings: &Settings) -> Result<ConsumerConfig, Failure> {
         let mut pairs = settings.pairs.clone();
         default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
+        // `--last` seeks to its own start offsets, so it does not start at the end even with `--follow`.
         let reset = match (self.from, self.follow) {
             (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) if self.last.is_none() => "latest",
             _ => "earliest",
@@ -317,12 +332,14 @@ impl Consume {
             ("group.id", self.group.clone()),
             ("auto.offset.reset", Some(reset.to_owned())),
         ];
+
         let has = |pairs: &[(String, String)], key: &str| pairs::value(pairs, key).is_some();
         // `--set` overrides every flag. Other sources count only where no flag was given.
         let is_overridden = |key: &str| match key {
             _ if has(&self.set, key) => true,
             "isolation.level" => !self.committed && has(&settings.pairs, key),
             // An application's file often has `latest`, with which this command would print nothing.
+            // So only `-X` on the command line counts for this key.
             "auto.offset.reset" => self.from.is_none() && has(&self.connect.setting, key),
             _ => false,
         };
@@ -331,6 +348,7 @@ impl Consume {
                 set(&mut pairs, key, value);
             }
         }
+
         let (config, warnings) =
             ConsumerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
         settings.warn(&warnings);
@@ -344,6 +362,7 @@ impl Consume {
 
     /// True if a flag chooses the partitions or the records, which a group would choose itself.
     fn selects_records(&self) -> bool {
+        // A group can start at either end of the log, through `auto.offset.reset`.
         let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
         !is_an_end
             || self.last.is_some()
@@ -381,11 +400,12 @@ impl Consume {
             consumer.subscribe(self.topics.clone())?;
         } else if let Some(count) = self.last {
             consumer.assign(partitions.clone())?;
-            let present = consumer.end_offsets(partitions.clone()).await?;
-            for (partition, start) in last::start_offsets(config, &present, count, selector).await? {
+            // The search for the last records runs backwards from the current end offsets.
+            let end_offsets = consumer.end_offsets(partitions.clone()).await?;
+            for (partition, start) in last::start_offsets(config, &end_offsets, count, selector).await? {
                 consumer.seek(&partition, start)?;
             }
-            ends.offsets = if self.follow { BTreeMap::new() } else { present };
+            ends.offsets = if self.follow { BTreeMap::new() } else { end_offsets };
         } else {
             consumer.assign(partitions.clone())?;
             self.seek(&mut consumer, &partitions).await?;
@@ -399,9 +419,11 @@ impl Consume {
                 ends.at_present_end = true;
             }
             Some(Point::Offset(offset)) => {
-                let present = consumer.end_offsets(partitions).await?;
-                ends.offsets = present.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
+                // An end beyond the log would never be reached.
+                let end_offsets = consumer.end_offsets(partitions).await?;
+                ends.offsets = end_offsets.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
             }
+            // `at_present_end` stops each partition at the end offset that it has when it is first read.
             Some(Point::Spec(_) | Point::Last(_)) | None => ends.at_present_end = !self.follow,
         }
 
@@ -409,20 +431,21 @@ impl Consume {
     }
 
     /// The partitions of the topics. Fails if one does not exist.
+    /// With `--partition`, only those of each topic.
     async fn partitions(&self, admin: &Admin) -> Result<Vec<TopicPartition>, Failure> {
         let mut partitions = Vec::new();
         for (topic, outcome) in admin.describe_topics(self.topics.clone()).await {
-            let there: Vec<i32> = outcome
+            let existing: Vec<i32> = outcome
                 .map_err(|error| Failure::from(error).about(&topic))?
                 .partitions
                 .iter()
                 .map(|partition| partition.partition)
                 .collect();
-            if let Some(missing) = self.partition.iter().find(|partition| there.binary_search(partition).is_err()) {
-                let range = partition_range(there.len());
+            if let Some(missing) = self.partition.iter().find(|partition| existing.binary_search(partition).is_err()) {
+                let range = partition_range(existing.len());
                 return Err(Failure::new(format!("{topic} has no partition {missing}: {range}")));
             }
-            let chosen = if self.partition.is_empty() { there } else { self.partition.clone() };
+            let chosen = if self.partition.is_empty() { existing } else { self.partition.clone() };
             partitions.extend(chosen.into_iter().map(|partition| TopicPartition::new(topic.as_str(), partition)));
         }
         Ok(partitions)
@@ -431,18 +454,19 @@ impl Consume {
     /// Goes to `--from`, or to the end of a partition that is shorter: from beyond it the consumer would start over.
     async fn seek(&self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<(), Failure> {
         let from = self.offsets(consumer, partitions, self.from).await?;
-        let asked = from.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
-        let mut highest = 0;
-        for (partition, end) in consumer.admin().list_offsets(asked, IsolationLevel::ReadUncommitted).await {
+        let end_specs = from.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
+        let mut highest_end = 0;
+        for (partition, end) in consumer.admin().list_offsets(end_specs, IsolationLevel::ReadUncommitted).await {
+            // Without a known end, the start offset is not limited.
             let end = end?.offset.unwrap_or(i64::MAX);
-            highest = highest.max(end);
+            highest_end = highest_end.max(end);
             consumer.seek(&partition, from[&partition].min(end))?;
         }
         if let Some(Point::Offset(offset)) = self.from
-            && offset > highest
+            && offset > highest_end
         {
             terminal::warn(&format!(
-                "--from {offset} is beyond the highest end offset, {highest}; starting at the end"
+                "--from {offset} is beyond the highest end offset, {highest_end}; starting at the end"
             ));
         }
         Ok(())
@@ -465,13 +489,14 @@ impl Consume {
                     terminal::warn(&format!("no record is as recent as {}", time::format(ms)));
                 }
                 let mut ends = consumer.end_offsets(all()).await?;
-                let place = |(partition, listed): (TopicPartition, Option<vltava_client::ListedOffset>)| {
+                let start_of = |(partition, listed): (TopicPartition, Option<vltava_client::ListedOffset>)| {
                     // If no record is that recent, start at the end, where the next one will be.
                     let offset = listed.and_then(|listed| listed.offset).or_else(|| ends.remove(&partition));
                     (partition, offset.unwrap_or(0))
                 };
-                found.into_iter().map(place).collect()
+                found.into_iter().map(start_of).collect()
             }
+            // The brokers resolve any other spec. A partition for which they have no offset is left to the consumer.
             Some(Point::Spec(spec)) => {
                 let listed = consumer
                     .admin()
@@ -495,10 +520,13 @@ fn show_progress(count: &mut u64) {
 
 /// Fails if the group has no coordinator within the timeout. A consumer would wait for one forever.
 async fn find_coordinator(consumer: &Consumer, group: &str) -> Result<(), Failure> {
+    // An OffsetFetch for no partitions returns nothing, but needs the coordinator. `after` is the time that has passed,
+    // and `last` is the error of the last attempt.
     let (after, last) = match consumer.admin().list_group_offsets(group, Some(&[])).await {
         Err(AdminError::TimedOut { after, last, .. }) => (after, last),
         // No broker has returned metadata before the timeout.
         Err(AdminError::Request(error)) if error.is_retriable() => return Err(AdminError::Request(error).into()),
+        // Any other error is left to the consumer.
         _ => return Ok(()),
     };
     let advice = match last.as_ref().and_then(|error| error.code()) {

@@ -2,6 +2,9 @@
 //!
 //! The header names the columns. Its line also decides the delimiter. What is ambiguous, such as a row with more or fewer
 //! cells than the header, is an error.
+//!
+//! A *dump* is a tab-separated file of PostgreSQL or MySQL, in which quotes have no special meaning. An *export* is the
+//! output of `consume --csv`.
 
 mod header;
 mod physical_lines;
@@ -28,6 +31,7 @@ type Row = (u64, Result<Outgoing, String>);
 pub(super) struct CsvRows<'a> {
     lines: PhysicalLines<'a>,
     delimiter: char,
+    /// The flags that say how the file writes null, numbers and special characters.
     notation: Notation,
     /// True if the header has a space after each delimiter, as in a file that was typed.
     trims: bool,
@@ -43,7 +47,9 @@ pub(super) struct CsvRows<'a> {
     header_line: u64,
     /// True with `--header-line`, which says that every later row is data.
     is_header_given: bool,
+    /// The number of data rows so far.
     rows: u64,
+    /// True once a row had more cells than the header. Only the first such row may be the real header.
     has_wide_row: bool,
     /// The line of the first row, if that has only words. It is the real header if the next row has a number.
     possible_header: Option<u64>,
@@ -51,6 +57,7 @@ pub(super) struct CsvRows<'a> {
 
 impl<'a> CsvRows<'a> {
     /// Reads up to the header. `limit` is the most bytes of a row, and `has_mark` is true after UTF-8's byte-order mark.
+    /// `mapping` has the flags and the schemas that turn columns into a key and a value.
     pub(super) fn open(
         input: Box<dyn BufRead + 'a>,
         (charset, has_mark): (Charset, bool),
@@ -75,19 +82,26 @@ impl<'a> CsvRows<'a> {
             has_wide_row: false,
             possible_header: None,
         };
+
         for _ in 1..mapping.flags.header_line.unwrap_or(1) {
             if rows.lines.next()?.is_none() {
                 return Err(invalid(rows.lines.count, "the file ends before --header-line"));
             }
         }
+        // This also finds the delimiter.
         rows.skip_to_header()?;
         let Some((line, text)) = rows.next_text()? else { return Ok(rows) };
 
-        let cells = split(&text, rows.delimiter, false).map_err(|reason| invalid(line, reason))?;
+        // Whether to trim spaces is not known before the header is read.
+        let trims = false;
+        let cells = split(&text, rows.delimiter, trims).map_err(|reason| invalid(line, reason))?;
         rows.has_quoted_header = cells.iter().all(|cell| cell.is_quoted);
+        // An export to a file starts with a byte-order mark and a fully quoted header, and ends its lines with LF
+        // alone.
         rows.is_guarded = has_mark && line == 1 && rows.has_quoted_header && text.ends_with("\"\n");
         let mut cells = rows.unguarded(line, cells);
         rows.header_cells = cells.len();
+        // Empty names at the end of the header are no columns.
         while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
         rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
         rows.names = cells.iter().map(|cell| cell.text.trim().to_owned()).collect();
@@ -99,6 +113,7 @@ impl<'a> CsvRows<'a> {
         let is_exact = |name: &str| is_declared(name) || (may_be_export && !is_declared(name.trim()));
         let names: Vec<&str> =
             cells.iter().map(|cell| if is_exact(&cell.text) { &cell.text } else { cell.text.trim() }).collect();
+        // A name that looks like a number, a date or a time suggests that the file has no header.
         if names
             .iter()
             .any(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit() || b"-.:".contains(&byte)))
@@ -110,6 +125,7 @@ impl<'a> CsvRows<'a> {
             );
         }
 
+        // Semicolons suggest that numbers have a decimal comma.
         mapping.flags.notation.has_semicolons = rows.delimiter == ';';
         let columns = Columns::new(mapping, &names, rows.has_quoted_header, &|message| warn(line, message));
         rows.columns = Some(columns.map_err(|errors| invalid(line, errors.join(&format!("\nline {line}: "))))?);
@@ -117,9 +133,11 @@ impl<'a> CsvRows<'a> {
     }
 
     /// The next row that has any content. An error ends the file.
+    /// The error within a `Row` concerns that row alone.
     pub(super) fn next_row(&mut self) -> io::Result<Option<Row>> {
         let is_dump = matches!(self.notation.escape, Some(Escape::Backslash | Escape::None));
         while let Some((line, mut text)) = self.lines.next()? {
+            // A row continues on further lines while its line break is escaped or within quotes.
             let mut cells = loop {
                 if is_dump {
                     match escapes::split(&text, self.delimiter, &self.notation) {
@@ -139,6 +157,7 @@ impl<'a> CsvRows<'a> {
             };
 
             // Spreadsheets write empty rows without quotes.
+            // An empty line is a row only in an export with one column of optional text, where it stands for null.
             let is_null = cells.len() == 1 && self.columns.as_ref().is_some_and(Columns::takes_empty_line);
             let is_blank = |cell: &Cell<'_>| if is_dump { cell.text.is_empty() } else { cell.text.trim().is_empty() };
             if !is_null && cells.iter().all(|cell| !cell.is_quoted && is_blank(cell)) {
@@ -156,6 +175,8 @@ impl<'a> CsvRows<'a> {
             if let Err(reason) = checked {
                 return Ok(Some((line, Err(reason))));
             }
+            // If null is written `\N` or `NULL`, an empty cell is empty text. Marking it as quoted keeps it from
+            // becoming null.
             if self.notation.marks_every_null() {
                 for cell in cells.iter_mut() {
                     cell.is_quoted |= cell.text.is_empty();
@@ -184,6 +205,7 @@ impl<'a> CsvRows<'a> {
         ))
     }
 
+    /// Whether the file could be a dump for which the user has not given `--escape`.
     fn may_be_dump(&self) -> bool {
         self.delimiter == '\t' && !self.has_quoted_header && self.notation.escape.is_none()
     }
@@ -192,8 +214,11 @@ impl<'a> CsvRows<'a> {
     fn check_signs_of_dump(&self, line: u64, cells: &[Cell<'_>]) -> Result<(), String> {
         for cell in cells.iter().filter(|_| self.may_be_dump()) {
             let text = &*cell.text;
+            // The cell spans lines and has as many tabs as a whole row, so it has probably swallowed rows.
             let has_rows = text.contains('\n') && text.matches('\t').count() + 1 >= cells.len();
+            // A CSV writer would not have to quote this text, so the quotes may be data.
             let has_needless_quotes = !text.is_empty() && !text.contains(['\t', '\n', '\r', '"', ',']);
+            // A strong sign is an error, and a weak one a warning.
             let (sign, is_strong) = match cell.is_quoted {
                 true if has_rows => ("a quote at the start of a cell takes in the next rows", true),
                 true if has_needless_quotes => ("the quotes around a cell are removed", false),
@@ -218,19 +243,24 @@ impl<'a> CsvRows<'a> {
             let (_, more) =
                 more.ok_or_else(|| invalid(first_line, "the row has no end after an escaped line break"))?;
             text.push_str(&more);
+            // Two backslashes are an escaped backslash, after which the line break is real. The caller splits the row
+            // again.
             if !more.ends_with("\\\n") || more.ends_with("\\\\\n") {
                 return Ok(());
             }
         }
     }
 
+    /// The record of a row. A row with too few or too many cells is an error, whose advice names the likely cause.
     fn record(&mut self, line: u64, cells: &[Cell<'_>]) -> Result<Outgoing, String> {
         let columns = self.columns.as_mut().ok_or("the file has no header")?;
+        // Empty cells at the end of a row do not make it too wide.
         let filled = cells.iter().rposition(|cell| !cell.text.trim().is_empty()).map_or(0, |last| last + 1);
         if cells.len() < columns.len() || filled > columns.len() {
             let delimiter = self.delimiter.escape_debug();
             let is_first_wide = filled > columns.len() && !std::mem::replace(&mut self.has_wide_row, true);
             let advice = match filled > columns.len() {
+                // The extra cells are below empty names at the end of the header.
                 true if filled <= self.header_cells => {
                     format!("give column {filled} a name in the header, or quote a cell that contains '{delimiter}'")
                 }
@@ -238,6 +268,7 @@ impl<'a> CsvRows<'a> {
                     "if it starts with R's row name, save the file with row.names=FALSE or col.names=NA; otherwise \
                      quote a cell that contains '{delimiter}'"
                 ),
+                // Near the top of the file, the line that was taken as the header may have been a title.
                 true if is_first_wide && self.rows <= MAX_TITLE_LINES as u64 => {
                     format!(
                         "quote a cell that contains '{delimiter}', or if this is the header add --header-line {line}"
@@ -258,6 +289,8 @@ impl<'a> CsvRows<'a> {
         columns.record(cells, &|message| (self.lines.warn)(line, message))
     }
 
+    /// Counts a data row. It warns if the first row has only words and the second has a number, because the first is
+    /// then probably the real header.
     fn warn_of_layout(&mut self, line: u64, cells: &[Cell<'_>]) {
         let warn = self.lines.warn;
         self.rows += 1;
@@ -273,6 +306,8 @@ impl<'a> CsvRows<'a> {
         }
     }
 
+    /// Removes the apostrophes that an export puts before text which a spreadsheet would run as a formula. In any other
+    /// file they may be data, so they stay, with a warning.
     fn unguarded<'c>(&self, line: u64, mut cells: Vec<Cell<'c>>) -> Vec<Cell<'c>> {
         for cell in &mut cells {
             let exact = record_filter::csv::unguarded(&cell.text);
@@ -292,6 +327,7 @@ impl<'a> CsvRows<'a> {
     /// The text of the header, which may span lines.
     fn next_text(&mut self) -> io::Result<Option<(u64, String)>> {
         let Some((line, mut text)) = self.lines.next()? else { return Ok(None) };
+        // As in `open`, the header is split without trimming spaces.
         while matches!(split(&text, self.delimiter, false), Err(UNCLOSED_QUOTE)) {
             self.add_lines_up_to_quote(line, &mut text)?;
         }
@@ -309,6 +345,7 @@ impl<'a> CsvRows<'a> {
             if text.len() > self.lines.limit {
                 return Err(invalid(first_line, format!("{UNCLOSED_QUOTE} within {} bytes", self.lines.limit)));
             }
+            // Two quotes are an escaped one, so only a single quote can close the cell.
             if more.replace("\"\"", "").contains('"') {
                 return Ok(());
             }
@@ -316,6 +353,8 @@ impl<'a> CsvRows<'a> {
     }
 }
 
+/// Splits a row into its cells. `trims` drops the spaces around each cell. The error `UNCLOSED_QUOTE` means that the
+/// row may continue on the next line.
 fn split(row: &str, delimiter: char, trims: bool) -> Result<Vec<Cell<'_>>, &'static str> {
     let mut splitter = Splitter { rest: row, delimiter, trims };
     let mut cells = vec![splitter.cell()?];

@@ -11,15 +11,19 @@ pub(super) const REMEDY: &str = "add --escape backslash for a dump of PostgreSQL
                                  character, or --escape quotes for CSV";
 
 /// The cells of a row. `None` if its line break is escaped, so that it continues on the next line.
+/// With `--escape none`, a backslash is an ordinary character.
 pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<Vec<Cell<'static>>> {
     let has_escapes = notation.escape == Some(Escape::Backslash);
     let mut cells = Vec::new();
     let mut text = String::new();
+    // `text` is the current cell without its escapes, and `start` is where that cell begins in `row`.
     let mut start = 0;
     let mut characters = row.char_indices();
     loop {
+        // The end of the row counts as a line break, because a file's last line may lack one.
         let (at, character) = characters.next().unwrap_or((row.len(), '\n'));
         if character == '\\' && has_escapes {
+            // A backslash at the very end stands for itself.
             let letter = characters.next().map_or('\\', |(_, letter)| letter);
             if letter == '\n' && characters.as_str().is_empty() {
                 return None;
@@ -41,8 +45,11 @@ pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<V
 }
 
 /// Text that would be taken for null counts as quoted.
+/// A cell that has the text of `--null` and no quotes becomes null later. `written` is the cell as it is in the file,
+/// and `text` is the same without its escapes.
 fn cell(written: &str, text: String, notation: &Notation) -> Cell<'static> {
     let Some(null) = &notation.null else { return Cell { text: text.into(), is_quoted: false } };
+    // `DUMPED_NULL` is `\N`, which is null in a dump whatever `--null` says.
     if written == null || (written == DUMPED_NULL && notation.escape == Some(Escape::Backslash)) {
         return Cell { text: null.clone().into(), is_quoted: false };
     }

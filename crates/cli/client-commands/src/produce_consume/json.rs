@@ -34,6 +34,7 @@ fn of_record(record: &ConsumerRecord) -> Value {
     })
 }
 
+/// A header as JSON. A name that is not UTF-8 is printed with replacement characters, and exactly in `key_base64`.
 fn of_header(header: &Header) -> Value {
     let mut fields = json!({ "key": String::from_utf8_lossy(&header.key), "value": of_bytes(header.value.as_deref()) });
     if str::from_utf8(&header.key).is_err() {
@@ -43,6 +44,7 @@ fn of_header(header: &Header) -> Value {
 }
 
 /// The line of a record. A decoded key or value is embedded as JSON, next to `key_schema_id` or `value_schema_id`.
+/// `parts` are the key and the value after decoding, and `delivery_count` is present only in a share group.
 pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: &[Decoded; 2]) -> String {
     let mut fields = of_record(record);
     let mut embedded = String::new();
@@ -53,22 +55,27 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
         part.embed(name, &mut fields, &mut embedded);
     }
     let mut line = fields.to_string();
+    // `embedded` has the decoded parts as `,"name":…`, and goes before the closing brace.
     line.insert_str(line.len() - 1, &embedded);
     line + "\n"
 }
 
 /// Parses a record to send. A string is taken as it is, and any other value except `base64` as its JSON text. A key or
 /// a value that has a schema stays JSON text.
+/// The `Origin` tells the caller whether to skip the record, and whether to check its JSON for likely mistakes.
 pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, Origin), String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
+    // The web console's export marks the records of aborted transactions.
     if text_of(&fields, "transaction").is_some_and(|mark| mark == "aborted") {
         return Ok((record, Origin::Aborted));
     }
+
     for (name, &value) in &fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
         match name.as_str() {
+            // The source's schema id is dropped, because the part is encoded again with the schema of the flags.
             "key_schema_id" if encoding.encodes("key") => {}
             "value_schema_id" if encoding.encodes("value") => {}
             "key_schema_id" | "value_schema_id" => {
@@ -77,6 +84,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
             }
             "key" => record.key = encoding.to_part(&fields, name, value)?,
             "value" => record.value = encoding.to_part(&fields, name, value)?,
+            // `to_part` reads these: why a part was not decoded, and the name of its Protobuf message.
             "key_error" | "value_error" | "key_message" | "value_message" => {}
             "partition" => {
                 record.partition = number()?.map(i32::try_from).transpose().map_err(|_| "partition is too large")?
@@ -96,6 +104,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
                 )?);
             }
             _ if let Some(header) = name.strip_prefix("header.") => {
+                // `consume --fields` prints null for a header that the record lacks, so null adds none.
                 record.headers.extend(to_bytes(value)?.map(|bytes| (header.to_owned(), Some(bytes))));
             }
             // These fields describe the record's source, and do not affect its destination.
@@ -113,6 +122,8 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
     Ok((record, if fields.contains_key("value_schema_id") { Origin::Copy } else { Origin::Json }))
 }
 
+/// The bytes of a key, a value or a header that has no schema: a string's content, the decoded `{"base64": "…"}`, or
+/// else the JSON text itself. Null is `None`.
 pub(super) fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
     if value.get().starts_with('"') || value.get() == "null" {
         let text: Option<String> = from_str(value.get()).map_err(|error| format!("expected a string: {error}"))?;
@@ -138,10 +149,12 @@ fn encoded(value: &RawValue) -> Option<String> {
     text_of(&fields, "base64").filter(|_| fields.len() == 1)
 }
 
+/// The member `name`, if it is a string.
 pub(super) fn text_of(fields: &Fields<'_>, name: &str) -> Option<String> {
     from_str(fields.get(name)?.get()).ok()
 }
 
+/// Parses headers in either form: an object of names and values, or the list that `consume --json` prints.
 fn to_headers(value: &RawValue) -> Result<Headers, String> {
     const EXPECTED: &str = "headers must be an object of names and values, or a list of {\"key\": …, \"value\": …}";
     if let Ok(headers) = from_str::<Fields<'_>>(value.get()) {

@@ -40,6 +40,7 @@ impl<'a> JsonValues<'a> {
     }
 
     /// The next value, with the number of its first line.
+    /// `None` at the end of the input.
     pub(super) fn next_value(&mut self) -> io::Result<Option<(u64, String)>> {
         loop {
             let Some(&byte) = self.buffer()?.first() else {
@@ -64,6 +65,8 @@ impl<'a> JsonValues<'a> {
         }
     }
 
+    /// Reads the value that starts at the next byte, and validates it. Returns the number of its first line, and its
+    /// text without white space.
     fn value(&mut self) -> io::Result<(u64, String)> {
         let first_line = self.line;
         let mut splitter = Splitter::default();
@@ -84,14 +87,16 @@ impl<'a> JsonValues<'a> {
         }
         self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
 
+        // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
         let text = self.charset.text(bytes, &|message| (self.warn)(first_line, message));
         let text = text.map_err(|reason| invalid(first_line, reason))?;
         if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
             let message = error.to_string();
+            // The parser counts lines from the start of the value, so its position is replaced by the line in the file.
             let reason = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
-            let index = error.line().saturating_sub(1);
-            let shown = excerpt(text.lines().nth(index).unwrap_or_default().trim());
-            return Err(invalid(first_line + index as u64, format!("invalid JSON: {reason}, in '{shown}'")));
+            let line_in_value = error.line().saturating_sub(1);
+            let shown = excerpt(text.lines().nth(line_in_value).unwrap_or_default().trim());
+            return Err(invalid(first_line + line_in_value as u64, format!("invalid JSON: {reason}, in '{shown}'")));
         }
         if self.state == State::BeforeItem {
             // A number at the end of a truncated file may lack digits.
@@ -103,6 +108,8 @@ impl<'a> JsonValues<'a> {
         Ok((first_line, compact(&text)))
     }
 
+    /// The next unread bytes, which are empty at the end. It does not read again after the end, where a terminal would
+    /// wait.
     fn buffer(&mut self) -> io::Result<&[u8]> {
         self.has_ended = self.has_ended || self.input.fill_buf()?.is_empty();
         if self.has_ended { Ok(&[]) } else { self.input.fill_buf() }
@@ -116,6 +123,7 @@ impl<'a> JsonValues<'a> {
 /// Finds the end of a value. It does not validate the value.
 #[derive(Default)]
 struct Splitter {
+    /// Tracks the depth of brackets, and whether a string is open.
     nesting: Nesting,
     /// In an outermost number or word, which ends before the next delimiter.
     is_in_word: bool,
@@ -133,9 +141,11 @@ impl Splitter {
                 return Some(at);
             }
 
+            // Quotes count as a part of their string.
             let is_outside_strings = self.nesting.advance(byte);
             let is_outermost = self.nesting.depth() == 0 && !self.nesting.is_in_string();
             self.is_in_word = is_outermost && is_outside_strings && !matches!(byte, b'}' | b']');
+            // This byte has closed the outermost string, array or object.
             if is_outermost && !self.is_in_word {
                 return Some(at + 1);
             }

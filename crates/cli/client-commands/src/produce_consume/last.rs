@@ -33,7 +33,9 @@ struct Search {
 }
 
 impl Search {
+    /// The first window is the last `count` offsets, which is enough if each of them has a record.
     fn new(log_start: Offset, end: Offset, count: usize) -> Search {
+        // The log start offset was read later than `end`, and may have passed it.
         let start = end.saturating_sub(i64::try_from(count).unwrap_or(i64::MAX)).max(log_start).min(end);
         Search { log_start, window: start..end, missing: count, found: VecDeque::new(), first_found: end }
     }
@@ -44,6 +46,7 @@ impl Search {
         self.missing == 0 || (self.window.start <= self.log_start && length as u64 <= self.missing as u64)
     }
 
+    /// Records a matching offset. Offsets arrive in ascending order, so the oldest one makes room.
     fn note(&mut self, offset: Offset) {
         if self.window.contains(&offset) {
             self.found.push_back(offset);
@@ -54,6 +57,7 @@ impl Search {
     }
 
     /// Returns the result, or moves on to the preceding window.
+    /// The result is the offset at which printing starts. At the start of the log, the search ends with fewer records.
     fn end_round(&mut self) -> Option<Offset> {
         self.missing -= self.found.len();
         self.first_found = std::mem::take(&mut self.found).front().copied().unwrap_or(self.first_found);
@@ -74,6 +78,7 @@ pub(super) async fn start_offsets(
     selector: &mut Selector,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let timeout = config.api_timeout;
+    // The search has a consumer of its own. If retention deletes the start of a window, it continues at the log start.
     let config = ConsumerConfig { fetch_max_wait: WAIT, ..config.offset_reset(vltava_client::OffsetReset::Earliest) };
     let mut consumer = Consumer::new(config)?;
     let mut starts = BTreeMap::new();
@@ -88,6 +93,7 @@ pub(super) async fn start_offsets(
     }
     while !searches.is_empty() {
         read_windows(&mut consumer, &mut searches, selector, timeout).await?;
+        // A search that has ended moves its result to `starts`.
         searches.retain(|partition, search| {
             search.end_round().map(|start| starts.insert(partition.clone(), start)).is_none()
         });
@@ -95,6 +101,8 @@ pub(super) async fn start_offsets(
     Ok(starts)
 }
 
+/// One round: reads the current window of each partition, and notes the records that the filter of `selector` accepts.
+/// Fails if no position moves for `timeout`.
 async fn read_windows(
     consumer: &mut Consumer,
     searches: &mut BTreeMap<TopicPartition, Search>,
@@ -103,13 +111,14 @@ async fn read_windows(
 ) -> Result<(), Failure> {
     let mut unread: Vec<TopicPartition> = searches.keys().cloned().collect();
     consumer.assign(unread.clone())?;
+    // The previous round has paused each partition at the end of its window.
     consumer.resume(&unread)?;
     searches.iter().try_for_each(|(partition, search)| consumer.seek(partition, search.window.start))?;
 
     let mut positions = BTreeMap::new();
-    let mut progressed = Instant::now();
+    let mut last_progress = Instant::now();
     while let Some(waiting) = unread.first() {
-        if progressed.elapsed() > timeout {
+        if last_progress.elapsed() > timeout {
             return Err(Failure::new(format!("cannot read {waiting} within {timeout:?}; check that it has a leader")));
         }
 
@@ -124,9 +133,10 @@ async fn read_windows(
 
         let before = std::mem::replace(&mut positions, consumer.positions());
         if positions != before {
-            progressed = Instant::now();
+            last_progress = Instant::now();
         }
 
+        // The position decides, because the last offsets of a window may have no record.
         let is_read = |partition: &mut TopicPartition| {
             positions.get(partition).is_some_and(|at| at.offset >= searches[partition].window.end)
         };

@@ -63,13 +63,14 @@ impl LineFormat {
             ("headers.separator", &self.headers_separator),
             ("headers.key.separator", &self.headers_key_separator),
         ];
-        for (place, (name, text)) in parts.iter().enumerate() {
-            if let Some((other, _)) = parts[..place].iter().find(|(_, before)| before == text) {
+        for (index, (name, text)) in parts.iter().enumerate() {
+            if let Some((other, _)) = parts[..index].iter().find(|(_, before)| before == text) {
                 return Err(format!("{other} and {name} may not be equal"));
             }
         }
-        let marked = parts.into_iter().chain([("key.separator", &self.key_separator)]);
-        for (name, text) in marked {
+
+        let separators = parts.into_iter().chain([("key.separator", &self.key_separator)]);
+        for (name, text) in separators {
             if self.null_marker.as_ref() == Some(text) {
                 return Err(format!("null.marker and {name} may not be equal"));
             }
@@ -90,6 +91,7 @@ impl LineFormat {
     }
 
     /// Splits off the field before the separator, if that field is enabled. Also returns the rest.
+    /// `name` is the separator's name in the error, and `number` is that of the line.
     fn cut<'l>(
         &self,
         wanted: bool,
@@ -112,6 +114,7 @@ impl LineFormat {
         self.null_marker.as_ref().is_some_and(|marker| marker.as_bytes() == text)
     }
 
+    /// Parses the headers of a line, such as `h1:v1,h2:v2`.
     fn headers(&self, text: &[u8], number: u64) -> Result<Headers, String> {
         let mut headers = Vec::new();
         let mut rest = Some(text);

@@ -33,6 +33,7 @@ pub(super) const STANDARD_INPUT: &str = "standard input";
 
 /// How an input is split into records.
 pub(super) enum Framing {
+    /// `Content::Text` is JSON, whose lines may also end with a lone CR. `Content::Bytes` is sent as it is.
     Lines(Content),
     /// Lines with separators. They are text, so a file without any line feed has its lines end with CR.
     SeparatedLines(Content),
@@ -82,6 +83,7 @@ pub struct Line {
     pub file: usize,
     /// The record of a CSV row, or what is wrong with the line. It then has no bytes.
     pub(super) parsed: Option<Result<Outgoing, String>>,
+    /// A long line's part of `BYTES_AHEAD`, which is returned when the line is dropped.
     memory: Option<OwnedSemaphorePermit>,
 }
 
@@ -94,6 +96,7 @@ impl Line {
         Line { parsed: Some(parsed), ..Line::new(Vec::new(), number, file) }
     }
 
+    /// The bytes of the line, or of the key and the value of its parsed record.
     fn size(&self) -> usize {
         let parts = self.parsed.iter().flatten().flat_map(|record| [&record.key, &record.value]).flatten();
         self.bytes.len() + parts.map(Vec::len).sum::<usize>()
@@ -135,6 +138,7 @@ type Sink<'a> = &'a mut dyn FnMut(Result<Line, Unread>) -> bool;
 pub(super) struct Reader {
     pub(super) framing: Framing,
     pub(super) charset: Charset,
+    /// The warning for the first blank line of JSON input, which is skipped.
     pub(super) blank_warning: Option<&'static str>,
     pub(super) max_request_size: usize,
 }
@@ -149,6 +153,7 @@ impl Reader {
             let mut send = |mut line: Result<Line, Unread>| {
                 // A long line waits until it fits into the memory for reading ahead.
                 if let Some(line) = line.as_mut().ok().filter(|line| line.size() >= LONG_LINE_BYTES) {
+                    // A line that exceeds the whole limit takes all of it. It would otherwise wait forever.
                     let weight = line.size().min(BYTES_AHEAD) as u32;
                     line.memory = runtime.block_on(memory.clone().acquire_many_owned(weight)).ok();
                 }
@@ -170,6 +175,8 @@ impl Reader {
                 let mut batch = Vec::new();
                 let mut bytes = 0;
                 let read = self.read(source, index, &mut |line: Result<Line, Unread>| {
+                    // Lines go to the other thread in batches of about `FILE_BUFFER_BYTES`. An error counts as a long
+                    // line.
                     bytes += size_of::<Line>() + line.as_ref().map_or(LONG_LINE_BYTES, Line::size);
                     batch.push(line);
                     if bytes < FILE_BUFFER_BYTES {
@@ -192,6 +199,7 @@ impl Reader {
     }
 
     /// Reads one of the inputs.
+    /// It passes each line to `sink`. The error is a message about what has ended the reading.
     pub(super) fn read(&self, source: &Source, index: usize, sink: Sink<'_>) -> Result<(), String> {
         let unreadable = |path: &Path, error: io::Error| format!("cannot read {}: {error}", path.display());
         match source {
@@ -203,7 +211,8 @@ impl Reader {
                     true => Box::new(io::BufReader::new(WholeLines(io::stdin()))),
                     false => Box::new(io::stdin().lock()),
                 };
-                let read = self.read_input(input, self.content(), (STANDARD_INPUT, 0), *prompt, sink);
+                let file_index = 0;
+                let read = self.read_input(input, self.content(), (STANDARD_INPUT, file_index), *prompt, sink);
                 read.map_err(|error| format!("cannot read {STANDARD_INPUT}: {error}"))
             }
             Source::Files(paths) => {
@@ -218,6 +227,8 @@ impl Reader {
                         }
                         _ => unreadable(path, error),
                     })?;
+                // The whole file counts as its line 1. Nothing follows, so it does not matter whether the sink wants
+                // more.
                 sink(Ok(Line::new(bytes, 1, index)));
                 Ok(())
             }
@@ -236,13 +247,19 @@ impl Reader {
         let mut line_ends = self.content();
         if let Framing::SeparatedLines(_) = self.framing {
             let start = file.fill_buf()?;
+            // A file whose start has CR but no LF ends its lines with CR, which only `Content::Text` accepts. A NUL
+            // suggests binary data or UTF-16.
             if start.contains(&b'\r') && !start.contains(&b'\n') && !start.contains(&0) {
                 line_ends = Content::Text;
             }
         }
-        self.read_input(Box::new(file), line_ends, (&path.display().to_string(), index), false, sink)
+        let prompt = false;
+        self.read_input(Box::new(file), line_ends, (&path.display().to_string(), index), prompt, sink)
     }
 
+    /// Converts an input to UTF-8 where that applies, splits it as `self.framing` says, and passes the pieces to
+    /// `sink`. `line_ends` decides which bytes end a line. `name` is the input's name in messages, and `file` is its
+    /// index.
     fn read_input(
         &self,
         mut input: Box<dyn BufRead>,
@@ -253,13 +270,16 @@ impl Reader {
     ) -> io::Result<()> {
         let growth = if self.content() == Content::Text { MAX_JSON_GROWTH } else { 1 };
         let limit = self.max_request_size.saturating_mul(growth).saturating_add(SYNTAX_BYTES);
+
         show_prompt(prompt)?;
         let start = input.fill_buf()?;
         // A terminal reports its end only once.
         if start.is_empty() {
             return Ok(());
         }
+
         let has_mark = start.starts_with(record_filter::csv::BYTE_ORDER_MARK.as_bytes());
+        // These two are the byte-order marks of UTF-16.
         let is_unicode = has_mark || start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff");
         if is_unicode && matches!(self.charset, Charset::CodePage(_)) {
             return Err(io::Error::other("it has the byte-order mark of Unicode; omit --encoding"));
@@ -276,6 +296,7 @@ impl Reader {
             Framing::Lines(_) | Framing::SeparatedLines(_) => self.read_lines(lines, (name, file), prompt, sink)?,
             Framing::JsonValues => {
                 let mut values = JsonValues::new(lines.into_inner(), self.charset, limit, &warn);
+                // This loop and that for CSV end with the input, or when the sink wants no more.
                 while values.next_value()?.is_some_and(|(number, text)| sink(Ok(Line::new(text.into(), number, file))))
                 {
                 }
@@ -289,6 +310,8 @@ impl Reader {
         Ok(())
     }
 
+    /// Passes each line to `sink`. Blank lines of JSON input are skipped, and a line that is too long becomes an error
+    /// without ending the input.
     fn read_lines(
         &self,
         mut lines: Lines<'_>,
@@ -312,6 +335,8 @@ impl Reader {
                     Err(reason) => Line::of_parsed(Err(reason.to_owned()), number, file),
                 })),
                 Ok(Some(bytes)) => {
+                    // The file may end its lines with CR alone. A NUL suggests binary data, in which a CR means
+                    // nothing.
                     if number == 1 && bytes.contains(&b'\r') && !bytes.contains(&0) {
                         warn("a carriage return without a line feed does not end a line; it stays in the record");
                     }
@@ -360,6 +385,7 @@ pub(super) fn warn_once(name: &str, line: u64, message: &str) {
 /// Prints a warning about a line.
 pub(super) type Warn<'a> = &'a dyn Fn(u64, &str);
 
+/// The error for input that cannot be read beyond this line.
 pub(super) fn invalid(line: u64, reason: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("line {line}: {reason}"))
 }

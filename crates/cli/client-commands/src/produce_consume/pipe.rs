@@ -40,6 +40,8 @@ impl Pipe {
         self.writes < SINGLE_WRITES
     }
 
+    /// Counts a write, and returns whether the reader has closed the pipe. After the first writes it gives the reader a
+    /// moment to exit, and after later ones it does not wait.
     pub(super) async fn is_closed_after_write(&mut self) -> bool {
         self.writes = self.writes.saturating_add(1);
         let grace = async {
@@ -49,6 +51,7 @@ impl Pipe {
                 tokio::time::sleep(BATCH_GRACE).await;
             }
         };
+        // The writing end of a pipe reports an error condition once it has no reader.
         tokio::select! {
             biased;
             ready = self.end.ready(Interest::ERROR) => ready.is_ok_and(|ready| ready.is_error()),

@@ -12,9 +12,11 @@ impl Positions {
     pub(super) fn parse(text: &str) -> Result<Positions, String> {
         let mut positions = Positions::default();
         for part in text.split(',') {
+            // A number that is the whole text counts from 1. In a list, it is a single position.
             let (first, last) = part.split_once('-').unwrap_or((if part == text { "1" } else { part }, part));
             match (first.parse::<u64>(), last.parse::<u64>()) {
                 (Ok(first), Ok(last)) if first <= last => positions.add(first..=last),
+                // `0` is the empty set.
                 _ if text == "0" => {}
                 _ => return Err("expected a number of records, or ranges such as 1-899,905-1200".to_owned()),
             }
@@ -39,12 +41,14 @@ impl Positions {
         }
     }
 
+    /// Adds a range, and merges it with those that it overlaps or touches.
     pub(super) fn add(&mut self, new: RangeInclusive<u64>) {
         // Nearly every record follows the last one.
         if let Some(last) = self.0.last_mut().filter(|last| last.end().checked_add(1) == Some(*new.start())) {
             *last = *last.start()..=*new.end();
             return;
         }
+        // `from..to` are the indexes of those ranges. If there are none, `from` is where the new one belongs.
         let from = self.0.partition_point(|range| range.end().saturating_add(1) < *new.start());
         let to = self.0.partition_point(|range| *range.start() <= new.end().saturating_add(1));
         let merged = self.0[from..to]

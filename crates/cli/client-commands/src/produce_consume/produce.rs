@@ -1,4 +1,7 @@
 //! `vltava produce TOPIC`: lines become records. Files are read twice: first to check them, and then to send them.
+//!
+//! A record's *position* is its number in the input, counted from 1. The *progress* is a saved checkpoint of the
+//! positions that are written, from which the same command continues after a failure.
 
 mod arrivals;
 mod check;
@@ -144,6 +147,7 @@ pub struct Produce {
 /// What a run has done.
 #[derive(Default)]
 struct Outcome {
+    /// The result of the pass that only checks the records.
     checked: Checked,
     /// The records that the user or an earlier run has left out of this one.
     skipped: Positions,
@@ -159,6 +163,7 @@ struct Outcome {
 impl Produce {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        // With `--topic`, the first positional argument is a file.
         match self.first_word.take() {
             Some(topic) if self.topic.is_empty() => self.topic = topic,
             file => drop(self.files.splice(..0, file.map(PathBuf::from))),
@@ -198,6 +203,7 @@ impl Produce {
 
         let advice = done.map(|done| resume::advice(&self, &outcome, &done));
         let printed = report.print(self.connect.json)?;
+        // A failure prints its message, and decides the exit code.
         let code = outcome.failure.map_or(printed, Failure::report);
         if let Some(advice) = &advice {
             terminal::note(advice);
@@ -209,10 +215,13 @@ impl Produce {
     fn done(&self, outcome: &Outcome) -> Option<Positions> {
         let mut done = outcome.skipped.clone();
         done.add_all(&outcome.written.positions);
+        // Typed input cannot be read again. `is_uncertain` means that a record may be written without an
+        // acknowledgement.
         let is_typed = self.files.is_empty() && std::io::stdin().is_terminal();
         (outcome.is_unfinished && !is_typed && (done.count() > 0 || outcome.written.is_uncertain)).then_some(done)
     }
 
+    /// The producer's configuration. `--compression` and `--timeout-ms` override the settings, except those of `--set`.
     fn config(&self, settings: &Settings) -> Result<ProducerConfig, Failure> {
         let mut pairs = settings.pairs.clone();
         let is_set = |key: &str| self.set.iter().any(|(name, _)| name == key);
@@ -227,6 +236,7 @@ impl Produce {
         let given_ms = pairs::value(&pairs, "delivery.timeout.ms").and_then(|ms| ms.parse().ok());
         let delivery_ms = settings.timeout_ms.filter(|_| !is_set("delivery.timeout.ms")).or(given_ms);
         if delivery_ms.is_some() {
+            // This placeholder passes that check.
             set(&mut pairs, "delivery.timeout.ms", &i32::MAX.to_string());
         }
 
@@ -240,19 +250,25 @@ impl Produce {
         Ok(config)
     }
 
+    /// Runs all passes: checks the files, registers the schemas, takes over an earlier run's progress, sends the
+    /// records, and saves the progress. A failure of the check or of the sending is in the outcome, so that its counts
+    /// are reported.
     async fn check_and_send(&self) -> Result<Outcome, Failure> {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
+        // `is_patient` means that the user has set a timeout, so a missing topic is waited for.
         let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
 
         // Without acknowledgements, no record is known to be written.
         let can_resume = !self.has_stream() && config.acks != Acks::None;
         let brokers = &config.client.bootstrap_servers;
         let mut progress = can_resume.then(|| Progress::open(brokers, &self.topic, &self.files)).flatten();
+        // The schema ids of the key and the value in an unfinished run, which this one must use too.
         let mut schemas = None;
         if let Some(progress) = &progress {
             schemas = resume::earlier_schemas(self, &sending.admin(), progress).await;
         }
+        // A dry run only reads the progress, so it is dropped here.
         if progress.take_if(|_| self.dry_run).is_some_and(|progress| progress.is_saved()) {
             terminal::note("an earlier run with these files did not finish; its command continues it");
         }
@@ -261,14 +277,18 @@ impl Produce {
         let reader = self.reader(&encoding, config.max_request_size);
 
         let mut outcome = Outcome { skipped: self.skip_records.clone().unwrap_or_default(), ..Outcome::default() };
+        // These are the topic's rules for sizes, keys and timestamps. For standard input, `Run` looks them up when
+        // needed.
         let mut limits = None;
         if self.dry_run || !self.files.is_empty() {
             limits = Some(Limits::of(&sending.admin(), &self.topic, &config).await);
         }
 
+        // `stop` listens for Ctrl-C, SIGTERM and SIGHUP. A dry run has none, so a signal ends it at once.
         let mut stop = (!self.dry_run).then(|| Stop::new()?.with_hangup()).transpose()?;
         if let Some(limits) = &limits {
             limits.warn_if_unknown(self.dry_run);
+            // Only a dry run has to predict whether a missing topic would be created.
             let of_topic = if self.dry_run { limits.check_topic() } else { Ok(()) };
             let mut records = Records::new(self, &encoding);
             outcome.checked = check::run(&self.source(), &reader, &mut records, limits, stop.as_mut());
@@ -278,8 +298,11 @@ impl Produce {
             }
         }
 
-        let Some(mut stop) = stop else { return encoding.register(&self.topic, true).await.map(|()| outcome) };
-        stop.finish(encoding.register(&self.topic, false)).await.unwrap_or_else(|| Err(interrupted()))?;
+        let is_dry_run = stop.is_none();
+        // A dry run ends here. It only asks whether the registry would accept the schemas.
+        let Some(mut stop) = stop else { return encoding.register(&self.topic, is_dry_run).await.map(|()| outcome) };
+        // `finish` gives the work a grace period after a signal, and returns `None` if that is not enough.
+        stop.finish(encoding.register(&self.topic, is_dry_run)).await.unwrap_or_else(|| Err(interrupted()))?;
 
         if let Some(progress) = &mut progress {
             progress.checkpoint.schemas = encoding.ids();
@@ -293,6 +316,7 @@ impl Produce {
                 records: Records::new(self, &encoding),
                 is_compacted: limits.as_ref().is_some_and(|limits| limits.is_compacted),
             };
+            // If this run continues an earlier one, `done` then has that run's records too.
             stop.finish(resumption.run(progress)).await.unwrap_or_else(|| Err(interrupted()))?;
             outcome.skipped.clone_from(&progress.checkpoint.done);
         }
@@ -300,8 +324,10 @@ impl Produce {
         let mut records = Records::new(self, &encoding);
         records.skip(outcome.skipped.clone());
         let mut run = Run { flags: self, config: &config, sending: &mut sending, limits, progress, has_begun: false };
+        // `sent` is `Ok(true)` at the end of the input, and `Ok(false)` after a signal.
         let sent = run.send(reader, records, &mut stop).await;
         let Run { progress, has_begun, .. } = run;
+        // This waits for the records in flight. `settled` is the first failure among them.
         let (written, settled) = sending.finish(&mut stop).await;
         terminal::end_progress();
 
@@ -310,10 +336,13 @@ impl Produce {
             if !outcome.is_unfinished {
                 progress.delete();
             } else if has_begun && !written.is_uncertain {
+                // Every record has a known outcome, so the next run need not search the topic.
                 progress.checkpoint.done.add_all(&written.positions);
                 progress.checkpoint.unlisted_from.clear();
                 progress.save();
             } else if has_begun {
+                // Some records may be in the topic without an acknowledgement, so the next run searches it from the
+                // last checkpoint. `acknowledged` is its fallback if it cannot.
                 progress.checkpoint.acknowledged.clone_from(&progress.checkpoint.done);
                 progress.checkpoint.acknowledged.add_all(&written.positions);
                 progress.save();
@@ -345,6 +374,7 @@ impl Produce {
         }
     }
 
+    /// The reader that splits the input into records: CSV rows, JSON values or lines.
     fn reader(&self, encoding: &Encoding, max_request_size: usize) -> Reader {
         let is_json = self.json_lines || encoding.encodes("value") || self.columns.names_columns();
         let content = if is_json { Content::Text } else { Content::Bytes };
@@ -363,14 +393,17 @@ impl Produce {
         Reader { framing, charset: self.encoding.unwrap_or_default(), blank_warning, max_request_size }
     }
 
+    /// How columns or JSON members become the key, the timestamp and the value, with the types from the schemas.
     fn mapping(&self, encoding: &Encoding) -> Mapping {
         let [key, value] = encoding.tables();
         let mut flags = self.columns.clone();
         let has_escapes = flags.notation.escape == Some(Escape::Backslash);
+        // With `--escape backslash`, null is `\N` unless `--null` says otherwise.
         flags.notation.null = self.null.clone().or_else(|| has_escapes.then(|| DUMPED_NULL.to_owned()));
         Mapping { flags, key, value }
     }
 
+    /// The name of the input with this index, for messages.
     fn name_of(&self, file: usize) -> String {
         self.files.get(file).map_or_else(|| STANDARD_INPUT.to_owned(), |path| path.display().to_string())
     }

@@ -69,21 +69,27 @@ pub async fn run(
 }
 
 /// Like [`run`]. `print` returns false for a record that it leaves out, which does not count.
+/// With `commits`, the offsets of the printed records are committed to the consumer's group.
 pub(super) async fn run_selected(
     mut consumer: Consumer,
     mut ends: Ends,
     commits: bool,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<Outcome, Failure> {
+    // `pipe` notices a reader that exits early, such as `head`, so that records which it never read are not committed.
     // With a count, the user has said how many records the reader takes.
     let mut pipe = Pipe::of_output().filter(|_| commits && ends.count.is_none());
     let mut silence = Silence::default();
     let mut is_unassigned = false;
     let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
-    let mut last = Instant::now();
+    let mut last_printed_at = Instant::now();
+    // The partitions from which a poll has returned records.
     let mut touched = BTreeSet::new();
+    // `stop.asked()` completes on a stop signal. `stop.finish` gives work a grace period after one, and returns `None`
+    // if that is not enough.
     let mut stop = Stop::new()?;
-    let mut has_partitions = Instant::now();
+    let mut last_assigned_at = Instant::now();
+    // The offsets of printed records whose commit is still due.
     let mut uncommitted: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
 
     let result = loop {
@@ -102,7 +108,7 @@ pub(super) async fn run_selected(
             records = next => records,
         };
 
-        // The consumer handles retriable errors internally.
+        // The consumer handles retriable errors internally, so this one is final.
         let records = match records {
             Ok(records) => records,
             Err(failure) => break Err(failure),
@@ -141,8 +147,10 @@ pub(super) async fn run_selected(
                 }
             }
 
+            // The first records are written one at a time, so that a reader which wants only those is not given more.
             if let Some(pipe) = pipe.as_mut().filter(|pipe| pipe.takes_one()) {
                 let written = stop.finish(write(std::mem::take(&mut buffer))).await.unwrap_or(Ok(false));
+                // This record has not reached the reader, so it is not committed.
                 if !matches!(written, Ok(true)) {
                     result = written.map(drop).map_err(Failure::from);
                     has_reader_left = true;
@@ -161,6 +169,7 @@ pub(super) async fn run_selected(
 
         let is_batch = !buffer.is_empty();
         match stop.finish(write(buffer)).await {
+            // The write returns false if the reader has closed the pipe.
             Some(Ok(is_read)) => outcome.unread = !is_read,
             Some(Err(error)) => break Err(error.into()),
             None => {
@@ -183,10 +192,11 @@ pub(super) async fn run_selected(
         }
 
         if !printed.is_empty() {
-            last = Instant::now();
+            last_printed_at = Instant::now();
         }
         let assigned = consumer.assignment();
         uncommitted.extend(printed);
+        // A partition that a rebalance has moved is no longer this member's to commit.
         uncommitted.retain(|partition, _| assigned.contains(partition));
         if commits && !uncommitted.is_empty() {
             match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
@@ -211,11 +221,12 @@ pub(super) async fn run_selected(
             }
         }
 
+        // The records before a failed one are written and committed by now.
         if result.is_err() || has_reader_left {
             outcome.unread = has_reader_left;
             break result;
         }
-        if ends.idle.is_some_and(|idle| last.elapsed() >= idle) {
+        if ends.idle.is_some_and(|idle| last_printed_at.elapsed() >= idle) {
             outcome.idle = true;
             break Ok(());
         }
@@ -223,10 +234,11 @@ pub(super) async fn run_selected(
             break Ok(());
         }
 
+        // The time without partitions counts only for a member that has joined its group.
         if !assigned.is_empty() || !is_member(&consumer) {
-            has_partitions = Instant::now();
+            last_assigned_at = Instant::now();
         }
-        let was_unassigned = std::mem::replace(&mut is_unassigned, has_partitions.elapsed() >= WITHOUT_PARTITIONS);
+        let was_unassigned = std::mem::replace(&mut is_unassigned, last_assigned_at.elapsed() >= WITHOUT_PARTITIONS);
         if is_unassigned && !was_unassigned {
             terminal::warn("no partitions are assigned to this consumer: other members of the group have them");
         }
@@ -235,9 +247,10 @@ pub(super) async fn run_selected(
         }
     };
 
-    let keeps = commits && result.is_ok();
+    let commits_positions = commits && result.is_ok();
     let ended = async {
-        let kept = if keeps { commit_positions(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
+        let kept =
+            if commits_positions { commit_positions(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
         let closed = consumer.close().await;
         kept.and(closed.map_err(Failure::from))
     };
@@ -248,12 +261,14 @@ pub(super) async fn run_selected(
 /// Notices that the cluster has stopped responding. Even the fetches of an idle partition get responses.
 #[derive(Default)]
 struct Silence {
+    /// The client's count of responses at the last poll.
     responses: u64,
     /// The time of the empty polls since the last response.
     waited: Duration,
 }
 
 impl Silence {
+    /// Warns once the polls have brought neither records nor any response for `waiting::SILENCE`.
     fn after_poll(&mut self, consumer: &Consumer, is_empty: bool) {
         let responses = consumer.admin().traffic().responses.value();
         let is_silent = std::mem::replace(&mut self.responses, responses) == responses && is_empty;
@@ -275,16 +290,17 @@ fn is_member(consumer: &Consumer) -> bool {
 }
 
 /// Commits the start positions of the partitions without records, and the offsets whose commit has failed before.
+/// `touched` are the partitions that had records.
 async fn commit_positions(
     consumer: &mut Consumer,
     touched: &BTreeSet<TopicPartition>,
     uncommitted: BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Result<(), Failure> {
-    let mut places = consumer.positions();
-    places.retain(|partition, _| !touched.contains(partition));
-    places.extend(uncommitted);
-    if !places.is_empty() {
-        consumer.commit_offsets(places).await?;
+    let mut offsets = consumer.positions();
+    offsets.retain(|partition, _| !touched.contains(partition));
+    offsets.extend(uncommitted);
+    if !offsets.is_empty() {
+        consumer.commit_offsets(offsets).await?;
     }
     Ok(())
 }
@@ -300,6 +316,7 @@ pub(super) async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Resul
 }
 
 impl Ends {
+    /// Whether a record is outside the requested offsets or times, and so is not printed.
     fn is_beyond(&self, record: &ConsumerRecord) -> bool {
         self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
             || self.before_ms.is_some_and(|end| record.timestamp_ms >= end)
@@ -314,6 +331,7 @@ impl Ends {
         }
     }
 
+    /// Whether the count is reached, or every assigned partition is at its end. A partition without an end never is.
     fn are_reached(&self, consumer: &Consumer, assigned: &BTreeSet<TopicPartition>, printed: u64) -> bool {
         if self.count.is_some_and(|count| printed >= count) {
             return true;

@@ -1,4 +1,7 @@
 //! Sends records, many at a time, until the first one fails. However sending ends, it waits for the records in flight.
+//!
+//! A record's *position* is its number in the input. `Stop::finish` gives work a grace period after a stop signal, and
+//! returns `None` if that is not enough.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -58,6 +61,7 @@ pub struct Sending {
 
 impl Sending {
     /// Sends to this topic.
+    /// With `is_patient`, which means that the user has set a timeout, it waits for a missing topic.
     pub fn new(config: ProducerConfig, topic: String, is_patient: bool) -> Result<Sending, Failure> {
         let lookup_timeout = config.max_block.min(MAX_LOOKUP_TIMEOUT);
         let producer = Producer::new(config)?;
@@ -83,6 +87,7 @@ impl Sending {
     }
 
     /// The warning to print if the first record creates the topic, because its name may be misspelt.
+    /// `None` if the topic exists, or if that cannot be found out.
     pub(super) async fn creation_warning(&self) -> Option<String> {
         let admin = self.admin();
         let topic = &self.topic;
@@ -107,11 +112,13 @@ impl Sending {
         Ok(())
     }
 
+    /// Passes a record to the producer, and queues its delivery. Beyond `MAX_IN_FLIGHT`, it waits for the oldest one.
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
-        let is_missing = |count: usize| {
+        // This gives the record's partition if a topic with `count` partitions lacks it.
+        let missing_partition = |count: usize| {
             record.partition.filter(|partition| !usize::try_from(*partition).is_ok_and(|index| index < count))
         };
-        if self.partitions == 0 || is_missing(self.partitions).is_some() {
+        if self.partitions == 0 || missing_partition(self.partitions).is_some() {
             self.find_topic().await?;
         }
         let headers: Vec<(&str, Option<&[u8]>)> =
@@ -124,7 +131,7 @@ impl Sending {
             value: record.value.as_deref(),
             headers: &headers,
         };
-        let delivery = match is_missing(self.partitions) {
+        let delivery = match missing_partition(self.partitions) {
             None => self.producer.send(sent).await?,
             // The producer refreshes its metadata, in case the topic has just grown.
             Some(number) => match timeout(APPEARS_WITHIN, self.producer.send(sent)).await {
@@ -143,16 +150,19 @@ impl Sending {
     /// Waits for the topic's metadata, and reports early if the topic does not exist.
     async fn count_partitions(&self) -> Result<usize, Failure> {
         let count = self.producer.partitions_for(&self.topic);
+        // `explained` prints this text if the wait takes long.
         let mut count = pin!(waiting::explained("the topic's metadata has not arrived", count));
         let missing = async {
             tokio::time::sleep(APPEARS_WITHIN).await;
             self.is_never_created().await
         };
+        // If `missing` gives false, its branch is disabled, and the wait for the metadata continues.
         tokio::select! {
             biased;
             count = &mut count => return Ok(count?),
             true = missing => {}
         }
+
         let topic = &self.topic;
         let cause = never_created(topic);
         if !self.is_patient {
@@ -172,6 +182,7 @@ impl Sending {
         if !is_missing {
             return false;
         }
+        // The first broker's configuration stands for that of all.
         let broker = admin.nodes().await.unwrap_or_default().first().map(|node| ConfigResource::broker(node.id));
         let mut entries =
             admin.describe_configs(broker, DescribeConfigs::default()).await.into_values().flatten().flatten();
@@ -186,6 +197,7 @@ impl Sending {
                 return failure;
             }
         }
+        // Nothing is in flight, so nothing can fail.
         std::future::pending().await
     }
 
@@ -194,6 +206,8 @@ impl Sending {
         stop.finish(self.settle_all()).await.unwrap_or_else(|| Err(interrupted()))
     }
 
+    /// Waits for every record in flight, also after a failure, so that all written ones are counted. Returns the first
+    /// failure.
     async fn settle_all(&mut self) -> Result<(), Failure> {
         let mut settled = Ok(());
         while !self.pending.is_empty() {
@@ -202,13 +216,15 @@ impl Sending {
         settled
     }
 
-    /// It can be cancelled at any time.
+    /// Waits for the oldest record in flight, and records its outcome. It can be cancelled at any time, because the
+    /// record leaves the queue only after the wait.
     async fn settle_oldest(&mut self) -> Result<(), Failure> {
         let Some((position, oldest)) = self.pending.front_mut() else { return Ok(()) };
         let position = *position;
         let outcome = acknowledgement(oldest).await;
         self.pending.pop_front();
         let metadata = outcome.inspect_err(|error| self.written.is_uncertain |= !is_rejected(error))?;
+        // With `acks=0`, no offset is known.
         if let Some(offset) = metadata.offset {
             self.written.next_offsets.insert(metadata.partition.partition, offset + 1);
         }
@@ -230,6 +246,7 @@ impl Sending {
             stop.finish(self.producer.close()).await;
             return (self.written, settled);
         }
+        // A signal has ended the wait, so only the acknowledgements that have already arrived count.
         // Other partitions may have acknowledged later records.
         for (position, delivery) in self.pending {
             if let Some(Ok(_)) = delivery.now_or_never() {

@@ -25,6 +25,7 @@ pub enum Acknowledgement {
 
 /// Prints until `count` records, Ctrl-C, or `is_idle`, which is called after each empty poll with the time since the
 /// last record or change of the assignment.
+/// `print` appends a record to the output, and returns how to acknowledge it.
 pub async fn run(
     mut consumer: ShareConsumer,
     count: Option<u64>,
@@ -32,9 +33,11 @@ pub async fn run(
     mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
 ) -> Result<Outcome, Failure> {
     let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
+    // `stop.asked()` completes on a stop signal. `stop.finish` gives work a grace period after one, and returns `None`
+    // if that is not enough.
     let mut stop = Stop::new()?;
-    let mut last = Instant::now();
-    let mut partitions = 0;
+    let mut last_activity = Instant::now();
+    let mut assigned_before = 0;
 
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
@@ -47,10 +50,10 @@ pub async fn run(
                 }
                 if printed.is_empty() {
                     let assigned = consumer.assignment().len();
-                    if std::mem::replace(&mut partitions, assigned) != assigned {
-                        last = Instant::now();
+                    if std::mem::replace(&mut assigned_before, assigned) != assigned {
+                        last_activity = Instant::now();
                     }
-                    outcome.idle = is_idle(&consumer, last.elapsed()).await?;
+                    outcome.idle = is_idle(&consumer, last_activity.elapsed()).await?;
                 }
                 Ok::<(), Failure>(())
             };
@@ -61,6 +64,7 @@ pub async fn run(
                 result = next => result,
             };
 
+            // `write` returns false if the reader has closed the pipe. The records then stay unacknowledged.
             outcome.unread = !stop.finish(write(text)).await.unwrap_or(Ok(false))?;
             if !outcome.unread && !printed.is_empty() {
                 outcome.printed += printed.len() as u64;
@@ -68,8 +72,9 @@ pub async fn run(
                 if let Some(Err(error)) = stop.finish(consumer.commit()).await {
                     terminal::warn(&error.to_string());
                 }
-                last = Instant::now();
+                last_activity = Instant::now();
             }
+            // An error counts only here, so that the records before it are still written and acknowledged.
             result?;
         }
         Ok::<(), Failure>(())

@@ -33,6 +33,7 @@ impl Template {
             return Err("a format has placeholders such as %s; for CSV or JSON, use --csv or --json".to_owned());
         }
         let mut parts = Vec::new();
+        // The literal text since the last placeholder.
         let mut plain: Vec<u8> = Vec::new();
         let mut rest = text.chars();
         while let Some(character) = rest.next() {
@@ -88,6 +89,7 @@ impl Template {
         output: &mut Vec<u8>,
         append: fn(&mut Vec<u8>, &[u8]),
     ) {
+        // As in kcat, null has the length -1. The length is that of the record's own bytes, also if they were decoded.
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         for part in &self.0 {
             match part {
@@ -102,8 +104,8 @@ impl Template {
                 Part::KeyLength => output.extend_from_slice(length(&record.key).to_string().as_bytes()),
                 Part::ValueLength => output.extend_from_slice(length(&record.value).to_string().as_bytes()),
                 Part::Headers => {
-                    for (place, header) in record.headers.iter().enumerate() {
-                        output.extend_from_slice(if place > 0 { b"," } else { b"" });
+                    for (index, header) in record.headers.iter().enumerate() {
+                        output.extend_from_slice(if index > 0 { b"," } else { b"" });
                         append(output, &header.key);
                         output.push(b'=');
                         append(output, header.value.as_deref().unwrap_or(b"NULL"));

@@ -18,6 +18,7 @@ use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
 
 /// How long the search for stopped voters may delay an error.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How the health checks word errors and sizes. They report no progress here.
 const STYLE: Style = Style { error: explain, size: size::format, progress: |_, _, _| () };
 
 /// Inspect the KRaft controller quorum and change its voters.
@@ -83,8 +84,10 @@ impl Describe {
     }
 }
 
-/// The error names the node that has received the request, which may be the only one that runs.
+/// Replaces a timeout by its cause, such as stopped voters, if the brokers' metadata shows one. The error itself names
+/// the node that has received the request, which may be the only one that runs.
 async fn explained(admin: &Admin, error: AdminError) -> Failure {
+    // `is_for_controllers` is true with `--bootstrap-controller`.
     if admin.is_for_controllers() || !matches!(error, AdminError::TimedOut { .. }) {
         return error.into();
     }
@@ -96,6 +99,7 @@ async fn explained(admin: &Admin, error: AdminError) -> Failure {
     }
 }
 
+/// Adds the text form: the leader, and a row for each voter and observer.
 fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
     report.line(format!(
         "leader {} in epoch {}, committed to offset {}",
@@ -117,6 +121,7 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
     report.table(&table, "nobody");
 }
 
+/// A voter or an observer in the JSON output.
 fn document(quorum: &QuorumDescription, replica: &QuorumReplica) -> Value {
     json!({
         "id": replica.id, "directory_id": replica.directory_id.to_string(), "log_end_offset": replica.log_end_offset,

@@ -42,6 +42,7 @@ pub(super) struct Remove {
 }
 
 impl Add {
+    /// Adds the controller as a voter. A rejection is turned into its likely cause and remedy.
     pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
         let was_voter = is_voter(admin, id, directory).await;
@@ -71,6 +72,7 @@ impl Add {
             && let Ok(old) = directory_of(admin, id).await
             && old != directory
         {
+            // The node id is a voter with another directory id, as after its disk was replaced.
             let steps = replacement_steps(id);
             Failure::new(format!("the directory id of voter {id} has changed from {old} to {directory}: {steps}"))
         } else {
@@ -113,15 +115,18 @@ fn is_transient(error: &AdminError) -> bool {
     matches!(error, AdminError::Refused { code: ErrorCode::RequestTimedOut, .. })
 }
 
+/// Whether the error is REQUEST_TIMED_OUT, with one of these phrases in its message.
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
     let AdminError::Refused { code: ErrorCode::RequestTimedOut, message: Some(message) } = error else { return false };
     phrases.iter().any(|phrase| message.contains(phrase))
 }
 
-/// The voters of a static quorum have no directory id, so the leader may also reject the request as invalid.
+/// Replaces the error if its cause is a static quorum, which has `kraft.version` 0. The voters of such a quorum have no
+/// directory id, so the leader may also reject the request as invalid.
 async fn explain_rejection(admin: &Admin, error: AdminError) -> Failure {
+    let any_node = None;
     if matches!(error.code(), Some(ErrorCode::UnsupportedVersion | ErrorCode::InvalidRequest))
-        && let Ok(features) = admin.describe_features(None).await
+        && let Ok(features) = admin.describe_features(any_node).await
         && features.finalized.get(KRAFT_VERSION).is_none_or(|level| *level == 0)
     {
         return Failure::new(
@@ -147,6 +152,7 @@ impl Remove {
 
 /// Removes a voter. The request may be repeated after it has taken effect: its commit can be slow, and a leader that
 /// removes itself resigns.
+/// VOTER_NOT_FOUND therefore counts as success if the node was a voter before, and no longer is one.
 pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
     let was_voter = is_voter(admin, id, directory).await;
     let remove = || admin.remove_raft_voter(id, directory);
@@ -169,6 +175,7 @@ async fn is_voter(admin: &Admin, id: NodeId, directory: Uuid) -> bool {
     voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory))
 }
 
+/// The directory id of the voter with this node id. Fails unless there is exactly one.
 async fn directory_of(admin: &Admin, id: NodeId) -> Result<Uuid, Failure> {
     let voters = admin.describe_quorum().await?.voters;
     let mut directories = voters.iter().filter(|voter| voter.id == id).map(|voter| voter.directory_id);
@@ -189,22 +196,26 @@ fn report(action: &str, id: NodeId, directory: Uuid) -> Report {
 
 /// The node id, directory id and endpoints of the controller that a configuration file describes.
 pub fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Failure> {
+    // The warnings about the file are dropped.
     let (settings, _) = Settings::from_properties(&client_properties(file)?).map_err(Failure::all)?;
     if !settings.is_controller() {
         return Err(Failure::new(format!("{}: process.roles does not contain controller", file.display())));
     }
+
     let path = settings.metadata_log_dir();
     let unformatted = || Failure::new(format!("{path} is not formatted: run `vltava format` first"));
     let meta = MetaProperties::read(Path::new(path))?.ok_or_else(unformatted)?;
     let directory = meta.get("directory.id").and_then(|id| id.parse().ok());
     let directory = directory.ok_or_else(|| Failure::new(format!("No directory id found in {path}")))?;
+
     let listeners = settings.listeners();
-    let told = match listeners.advertised_controllers.as_slice() {
+    let announced = match listeners.advertised_controllers.as_slice() {
         [] => listeners.all.as_slice(),
         advertised => advertised,
     };
-    let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
-    let endpoints = own.map(|listener| VoterEndpoint {
+    let controller_listeners = announced.iter().filter(|listener| listeners.is_controller(&listener.name));
+    // `controller_host` gives a listener that binds all interfaces a name under which other controllers reach it.
+    let endpoints = controller_listeners.map(|listener| VoterEndpoint {
         name: listener.name.clone(),
         host: settings.controller_host(&listener.host, runtime::host_name),
         port: listener.port,

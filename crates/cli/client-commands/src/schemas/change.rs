@@ -59,10 +59,13 @@ pub(super) struct Check {
 }
 
 impl Check {
+    /// Returns the report, and whether the schema is compatible.
     pub(super) async fn run(self, client: &Client) -> Result<Verdict, Failure> {
         let definition = self.schema.read()?;
+        // `version` is `None` without `@VERSION`. The registry then checks against those that registering would.
         let (subject, version) = subject_and_version(&self.subject);
-        let is_new = match client.versions(subject, false).await {
+        let includes_deleted = false;
+        let is_new = match client.versions(subject, includes_deleted).await {
             Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) if !self.must_exist => true,
             found => found?.is_empty(),
         };
@@ -115,12 +118,15 @@ pub(super) struct Config {
 }
 
 impl Config {
+    /// Applies the changes, if there are any, and reports the configuration and the mode that are then in force.
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
         let subject = self.subject.as_deref();
         // READONLY blocks changes of the configuration, so it is set last and removed first.
         let mode = self.mode.map(|mode| mode.to_uppercase());
+        // Without `force`, the registry rejects IMPORT if there are subjects.
+        let force = false;
         if let Some(mode) = mode.as_deref().filter(|mode| *mode != "READONLY") {
-            client.set_mode(subject, mode, false).await?;
+            client.set_mode(subject, mode, force).await?;
         }
 
         let changes = [("compatibility", self.compatibility), ("compatibilityPolicy", self.policy)].into_iter();
@@ -130,9 +136,10 @@ impl Config {
             client.set_config(subject, config).await?;
         }
         if let Some(mode) = mode.as_deref().filter(|mode| *mode == "READONLY") {
-            client.set_mode(subject, mode, false).await?;
+            client.set_mode(subject, mode, force).await?;
         }
 
+        // With `false`, these lookups return only the subject's own setting, and with `true` also an inherited one.
         if self.reset && client.mode(subject, false).await?.is_some() {
             client.delete_mode(subject.unwrap_or_default()).await?;
         }
@@ -182,6 +189,7 @@ impl Delete {
                     report.line(format!("{subject}: {noun} {} {how}", list(&versions)));
                     deleted.push(json!({ "subject": subject, "versions": versions, "permanent": self.permanent }));
                 }
+                // The failure goes into the report, and the other subjects are still deleted.
                 Err(error) => report.refuse("subject", name, error),
             }
         }
@@ -189,16 +197,19 @@ impl Delete {
         Ok(report)
     }
 
+    /// Deletes `SUBJECT` or `SUBJECT@VERSION`, and returns the numbers of the deleted versions.
     async fn delete(&self, client: &Client, name: &str) -> Result<Vec<i32>, Error> {
         let (subject, mut version) = subject_and_version(name);
-        // After the soft delete, another version is the latest.
+        // `@latest` is resolved to a number first, because after the soft delete, another version is the latest.
         if subject != name && version.is_none() {
-            version = Some(client.version(subject, None, false).await?.version);
+            let includes_deleted = false;
+            version = Some(client.version(subject, None, includes_deleted).await?.version);
         }
         let delete = async |permanent| match version {
             Some(_) => Ok(vec![client.delete_version(subject, version, permanent).await?]),
             None => client.delete_subject(subject, permanent).await,
         };
+        // A permanent delete needs a soft delete first, which may have happened earlier.
         match delete(false).await {
             Ok(_) | Err(Error::Registry { code: SUBJECT_SOFT_DELETED | VERSION_SOFT_DELETED, .. })
                 if self.permanent =>

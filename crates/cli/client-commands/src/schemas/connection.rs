@@ -76,6 +76,8 @@ pub(crate) fn with_schemes(urls: &str) -> String {
     urls.split(',').map(str::trim).map(with_scheme).collect::<Vec<_>>().join(",")
 }
 
+/// A client for these URLs, which are separated by commas. The registry's settings override the defaults, and
+/// `--timeout-ms` overrides both.
 fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
     let urls = with_schemes(urls);
     let default_timeout = DEFAULT_TIMEOUT_MS.to_string();
@@ -84,6 +86,7 @@ fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
     let keys = defaults.into_iter().chain(given).chain([(URL_KEY, urls.as_str())]);
     let mut options = ClientOptions::from_properties(keys).map_err(Failure::usage)?;
     options.timeout = settings.timeout_ms.map_or(options.timeout, Duration::from_millis);
+    // The HTTP client reads only Java's `ssl.*` keys, so those of librdkafka are translated.
     options.ssl = http::with_java_stores(std::mem::take(&mut options.ssl))?;
     if let Some(inherited) = inherited(settings, &urls) {
         inherit(&mut options, &inherited)?;
@@ -97,6 +100,8 @@ pub(crate) fn inherits_login(settings: &Settings) -> bool {
     pairs::value(&settings.registry, URL_KEY).is_some_and(|urls| inherited(settings, urls).is_some())
 }
 
+/// The settings of the Kafka connection, if this registry may get them. It may only if the profile or the file with the
+/// Kafka login also lists the origins of all `urls`.
 fn inherited<'a>(settings: &'a Settings, urls: &str) -> Option<Inherited<'a>> {
     let urls: Vec<&str> = urls.split(',').map(str::trim).collect();
     Inherited::of(settings, URL_KEY, &urls)
@@ -106,6 +111,7 @@ fn inherited<'a>(settings: &'a Settings, urls: &str) -> Option<Inherited<'a>> {
 fn inherit(options: &mut ClientOptions, inherited: &Inherited<'_>) -> Result<(), Failure> {
     let has_store = |prefix: &str| options.ssl.keys().any(|key| key.starts_with(prefix));
     let has_trust = has_store("ssl.truststore.");
+    // A URL with `@` has a user and a password in it.
     let has_login =
         has_store("ssl.keystore.") || options.credentials.is_some() || options.urls.iter().any(|url| url.contains('@'));
 

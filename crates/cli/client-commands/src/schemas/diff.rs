@@ -50,12 +50,14 @@ enum Level {
 }
 
 impl Diff {
+    /// Returns the report, and whether the schemas are compatible at the level of `--require`.
     pub(super) async fn run(self, client: NewClient<'_>) -> Result<Verdict, Failure> {
         let old = self.load(&self.old, client).await.map_err(|failure| failure.about(&self.old))?;
         let new = self.load(&self.new, client).await.map_err(|failure| failure.about(&self.new))?;
         let old = old.schema();
         let new = new.schema();
 
+        // The texts are compared as the registry would store them, without normalization (`false`).
         let [old_text, new_text] =
             [old, new].map(|schema| file::readable(schema.schema_type(), &schema.stored_text(false)));
         let lines = hunks(&edits(&old_text, &new_text));
@@ -71,25 +73,31 @@ impl Diff {
         for (name, level, direction) in
             [("backward", Level::Backward, Direction::Backward), ("forward", Level::Forward, Direction::Forward)]
         {
-            let found = new.check(old, direction, Policy::Strict)?;
+            let violations = new.check(old, direction, Policy::Strict)?;
+            // A violation fails the command only in a direction that `--require` covers.
             has_passed &=
-                found.is_empty() || self.require.is_none_or(|require| require != level && require != Level::Full);
-            report.line(format!("{name}: {}", if found.is_empty() { "compatible" } else { "not compatible" }));
-            for difference in found.iter() {
+                violations.is_empty() || self.require.is_none_or(|require| require != level && require != Level::Full);
+            report.line(format!("{name}: {}", if violations.is_empty() { "compatible" } else { "not compatible" }));
+            for difference in violations.iter() {
                 report.line(format!("  {difference}"));
             }
-            let differences = found.iter().map(|difference| {
+            let differences = violations.iter().map(|difference| {
                 json!({ "rule": difference.rule, "path": difference.path, "old": difference.old, "new": difference.new, "explanation": difference.explanation })
             });
-            report.set(name, json!({ "compatible": found.is_empty(), "differences": differences.collect::<Value>() }));
+            report.set(
+                name,
+                json!({ "compatible": violations.is_empty(), "differences": differences.collect::<Value>() }),
+            );
         }
         Ok((report, has_passed))
     }
 
+    /// Reads a schema from a file, from standard input for `-`, or else from the registry as `SUBJECT[@VERSION]`.
     async fn load(&self, name: &str, client: NewClient<'_>) -> Result<ResolvedSchema, Failure> {
         if name != "-" && !Disk::os().exists(Path::new(name)) {
             let (subject, version) = file::subject_and_version(name);
             let client = client()?;
+            // A version that is named by its number may be soft-deleted.
             let found = client.version(subject, version, version.is_some()).await;
             let found = found.map_err(|error| Failure::new(format!("there is no such file, and {error}")))?;
             return Ok(client.resolve(found.definition, Some(subject)).await?);
@@ -103,6 +111,7 @@ impl Diff {
     }
 }
 
+/// All lines of both texts, each marked with `-`, `+`, or a space if it is unchanged.
 fn edits<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     formats::text::diff_lines(old, new, MAX_LINE_PAIRS)
 }
@@ -110,11 +119,13 @@ fn edits<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
 /// The changed lines with their context. `...` stands for the lines between two groups.
 fn hunks(edits: &[(char, &str)]) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut last = None;
+    let mut last_shown = None;
     for (index, (mark, line)) in edits.iter().enumerate() {
         let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];
         if near.iter().any(|(mark, _)| *mark != ' ') {
-            lines.extend(last.replace(index).filter(|last| last + 1 < index).map(|_| "...".to_owned()));
+            lines.extend(
+                last_shown.replace(index).filter(|last_shown| last_shown + 1 < index).map(|_| "...".to_owned()),
+            );
             lines.push(format!("{mark} {line}"));
         }
     }

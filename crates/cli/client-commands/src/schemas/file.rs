@@ -37,6 +37,7 @@ impl SchemaFile {
 /// The schema in a file, without references.
 pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Definition, Failure> {
     let is_input = file.as_os_str() == "-";
+    // `secret_bytes` is the reader that takes `-` for standard input.
     let bytes = if is_input { input::secret_bytes(file)? } else { input::bytes(file, MAX_SCHEMA_BYTES)? };
     let text = input::document(&bytes).map_err(|error| Failure::new(error).about(file.display()))?;
     let schema_type = schema_type.unwrap_or_else(|| detect(file, &text));
@@ -47,12 +48,14 @@ pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Defin
     ))
 }
 
+/// Guesses the type of a schema from the file's extension, or else from its content.
 fn detect(file: &Path, text: &str) -> SchemaType {
     let has_extension = |name: &str| file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(name));
     let text = input::without_comments(text);
     match serde_json::from_str::<Value>(&text) {
         _ if has_extension("avsc") => SchemaType::Avro,
         _ if has_extension("proto") => SchemaType::Protobuf,
+        // An array at the top is an Avro union.
         Ok(schema) if schema.is_array() || is_avro(&schema) => SchemaType::Avro,
         Err(_) if !text.trim_start().starts_with(['{', '[', '"']) => SchemaType::Protobuf,
         // Avro's parser then accepts the text, or reports the error in its own terms.
@@ -65,6 +68,7 @@ fn detect(file: &Path, text: &str) -> SchemaType {
 fn is_avro(schema: &Value) -> bool {
     const TYPES: [&str; 10] = ["record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"];
     match (schema, schema["type"].as_str()) {
+        // A bare string is the name of an Avro type.
         (Value::String(_), _) => true,
         (Value::Array(branches), _) => branches.iter().any(is_avro),
         (_, Some("array")) => is_avro(&schema["items"]),
@@ -73,6 +77,7 @@ fn is_avro(schema: &Value) -> bool {
     }
 }
 
+/// Parses the value of `--reference`. The registry takes version -1 for the latest.
 pub(super) fn reference(text: &str) -> Result<Reference, String> {
     let (name, target) = text.split_once('=').ok_or("expected NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
     let (subject, version) = subject_and_version(target);
@@ -80,6 +85,7 @@ pub(super) fn reference(text: &str) -> Result<Reference, String> {
 }
 
 /// Splits `SUBJECT@VERSION`. `None` is the latest version.
+/// A suffix that is no number is a part of the subject's name.
 pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
     match text.rsplit_once('@') {
         Some((subject, "latest")) => (subject, None),

@@ -16,6 +16,7 @@ const MAX_PARENTS: usize = 6;
 pub(crate) struct Imports {
     /// Each file comes after those that it imports.
     files: Vec<Import>,
+    /// The names that the schema itself imports.
     direct: Vec<String>,
     /// The paths that were visited. The compiler reports a cycle.
     seen: Vec<String>,
@@ -35,11 +36,14 @@ impl Imports {
             let file = std::path::absolute(file)?;
             // The compiler reports a syntax error, and it also accepts a descriptor in Base64.
             imports.direct = formats::protobuf::imports(&definition.schema).unwrap_or_default();
+            // The schema is both the root and the importer, at depth 0.
             imports.add_all(&imports.direct.clone(), &file, &file, 0)?;
         }
         Ok(imports)
     }
 
+    /// Reads the files with these names, and those that they import. `root` is the schema's file, and `importer` is the
+    /// file whose imports `names` are.
     fn add_all(&mut self, names: &[String], root: &Path, importer: &Path, depth: usize) -> Result<(), Failure> {
         for name in names {
             if self.seen.contains(name) {
@@ -67,6 +71,7 @@ impl Imports {
 
     /// Registers the files in the context of the schema's `subject`, and returns the schema's references.
     pub(crate) async fn register(&self, client: &Client, subject: Option<&str>) -> Result<Vec<Reference>, Failure> {
+        // A subject in a context has the form `:.CONTEXT:NAME`.
         let context = subject.and_then(|subject| subject.strip_prefix(":.")?.split_once(':'));
         let prefix = context.map(|(name, _)| format!(":.{name}:")).unwrap_or_default();
         let mut registered: BTreeMap<&str, Reference> = BTreeMap::new();
@@ -86,10 +91,12 @@ impl Imports {
     }
 }
 
+/// Registers a schema, and returns its version in the subject. Older registries return none, so it is then looked up.
 async fn version_of(client: &Client, subject: &str, definition: &Definition) -> Result<i32, formats::Error> {
-    match client.register(subject, definition, false).await?.version {
+    let normalize = false;
+    match client.register(subject, definition, normalize).await?.version {
         Some(version) => Ok(version),
-        None => Ok(client.lookup(subject, definition, false).await?.version),
+        None => Ok(client.lookup(subject, definition, normalize).await?.version),
     }
 }
 
@@ -99,6 +106,7 @@ fn find(name: &str, root: &Path, importer: &Path) -> Result<PathBuf, Failure> {
     if !Path::new(name).components().all(|component| matches!(component, Component::Normal(_))) {
         return Err(Failure::new(format!("the import '{shown}' must be a relative path without `.` and `..`")));
     }
+    // The first two ancestors are the schema's file and its own directory.
     let above = root.ancestors().skip(2).take(if name.contains('/') { MAX_PARENTS } else { 0 });
     let directories = root.parent().into_iter().chain(importer.parent()).chain(above);
     directories.map(|directory| directory.join(name)).find(|path| path.is_file()).ok_or_else(|| {

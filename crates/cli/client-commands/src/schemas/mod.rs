@@ -52,6 +52,7 @@ impl Schemas {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Schemas { registry, connect, verb } = self;
         let as_json = connect.json || matches!(verb, Verb::Export(_));
+        // The client is made on demand, because `diff` of two files needs no registry.
         let client = || connection::required(&registry.settings(&connect, &[])?);
         let work = async {
             let report = match verb {
@@ -65,6 +66,7 @@ impl Schemas {
                 Verb::Export(verb) => verb.run(&client()?).await,
                 Verb::Import(verb) => verb.run(&client()?).await,
             };
+            // Only `check` and `diff` can reject a schema.
             Ok((report?, true))
         };
         let (report, has_passed) = block_on(terminal::waiting::explained(connection::WAITING, work))?;

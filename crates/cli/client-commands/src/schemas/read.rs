@@ -83,6 +83,7 @@ fn schema_id(text: &str) -> Result<SchemaId, &'static str> {
 impl Get {
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
         let (document, definition) = match self.id {
+            // Without a subject, the lookup is not limited to one subject's context.
             Some(id) => client.schema(id, None).await.map(|definition| (json!(definition), definition))?,
             None => {
                 let (subject, version) = subject_and_version(self.subject.as_deref().unwrap_or_default());
@@ -90,6 +91,7 @@ impl Get {
             }
         };
         let mut report = Report::new();
+        // The text output is the schema alone, so that it can be saved to a file. JSON has all fields of the response.
         report.data(terminal::data(&readable(definition.schema_type, &definition.schema)));
         if let Value::Object(fields) = document {
             for (key, value) in fields {

@@ -3,6 +3,9 @@
 //! ```text
 //! {"format": 1, "versions": [as GET /subjects/S/versions/N], "settings": [{"subject": …, "config": …, "mode": …}]}
 //! ```
+//!
+//! A *context* is a namespace of subjects and ids, whose subjects are named `:.CONTEXT:NAME`. A *scope* is a subject or
+//! a context that can have a configuration and a mode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -37,13 +40,15 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
-        let subjects = client.subjects(Some(self.prefix.as_deref().unwrap_or(":*:")), true).await?;
+        // The prefix `:*:` selects the subjects of all contexts.
+        let with_deleted = true;
+        let subjects = client.subjects(Some(self.prefix.as_deref().unwrap_or(":*:")), with_deleted).await?;
         let mut versions = Vec::new();
         for subject in &subjects {
-            // Older registries do not mark the versions that are deleted.
+            // Older registries do not mark the versions that are deleted, so the live ones (`false`) are listed too.
             let live = found(client.versions(subject, false).await)?.unwrap_or_default();
-            for number in client.versions(subject, true).await? {
-                let mut version = client.version(subject, Some(number), true).await?;
+            for number in client.versions(subject, with_deleted).await? {
+                let mut version = client.version(subject, Some(number), with_deleted).await?;
                 version.deleted = !live.contains(&number);
                 versions.push(json!(version));
             }
@@ -52,14 +57,17 @@ impl Export {
         let mut scopes: Vec<Option<String>> = subjects.into_iter().map(Some).collect();
         if self.prefix.is_none() {
             let contexts = found(client.contexts().await)?.unwrap_or_default();
+            // `.` is the default context, whose scope is `None`.
             scopes.extend(contexts.iter().filter(|name| *name != ".").map(|name| Some(format!(":{name}:"))));
             scopes.extend([None, Some(GLOBAL.to_owned())]);
         }
 
+        // Only a scope's own settings are exported.
+        let inherited = false;
         let mut settings = Vec::new();
         for scope in scopes.iter().map(Option::as_deref) {
-            let config = client.config(scope, false).await?;
-            let mode = client.mode(scope, false).await?;
+            let config = client.config(scope, inherited).await?;
+            let mode = client.mode(scope, inherited).await?;
             if config.is_some() || mode.is_some() {
                 settings.push(json!({ "subject": scope, "config": config, "mode": mode }));
             }
@@ -91,6 +99,7 @@ impl Import {
         let parsed = parse(&input::bytes(&self.file, MAX_FILE_BYTES)?);
         let (versions, settings) = parsed.map_err(|reason| Failure::new(reason).about(self.file.display()))?;
         let total = versions.len();
+        // All conflicts are found before anything is changed.
         let mut missing = Vec::new();
         for version in versions {
             if is_missing(client, &version).await.map_err(|failure| failure.about(name(&version)))? {
@@ -102,6 +111,7 @@ impl Import {
         if !self.dry_run {
             let mut previous_modes = BTreeMap::new();
             let imported = import(client, &missing, &mut previous_modes).await;
+            // The modes are restored also after a failed import.
             let restored = restore_modes(client, previous_modes).await;
             imported.and(restored)?;
             apply(client, settings).await?;
@@ -119,6 +129,7 @@ impl Import {
     }
 }
 
+/// The versions and the settings in an exported file.
 fn parse(bytes: &[u8]) -> Result<(Vec<Version>, Settings), String> {
     let mut document = input::json(bytes)?;
     if document["format"] != FORMAT {
@@ -151,7 +162,8 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure> {
     let conflict = |what: String| Err(Failure::new(format!("{what} in the target registry; nothing was imported")));
     let Version { subject, id, definition, .. } = version;
-    let existing = found(client.version(subject, Some(version.version), true).await)?;
+    let with_deleted = true;
+    let existing = found(client.version(subject, Some(version.version), with_deleted).await)?;
     if let Some(other) = existing.as_ref().filter(|existing| existing.id != *id) {
         return conflict(format!("this version has the id {} instead of {id}", other.id));
     }
@@ -160,7 +172,7 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
     if let Some(other) = found(client.schema(formats::wire::SchemaId::Id(*id), scope).await)?
         && other != *definition
     {
-        // Registries may print the same schema differently.
+        // Registries may print the same schema differently, so the normalized texts (`true`) are compared.
         let text = async |given| {
             client.resolve(given, Some(subject)).await.ok().map(|resolved| resolved.schema().stored_text(true))
         };
@@ -170,6 +182,7 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
             return conflict(format!("the id {id} belongs to another schema"));
         }
     }
+    // A version that the export has as deleted and the target as live is imported again, which deletes it.
     Ok(existing.is_none_or(|existing| version.deleted && !existing.deleted))
 }
 
@@ -201,6 +214,7 @@ fn target(subject: &str, reference: &Reference) -> String {
 }
 
 /// Puts each subject into the mode IMPORT, and records its own mode in `previous_modes`.
+/// It then registers the versions with their ids, and soft-deletes those that the export marks as deleted.
 async fn import<'a>(
     client: &Client,
     versions: &'a [Version],
@@ -209,25 +223,31 @@ async fn import<'a>(
     for version in versions {
         let subject = version.subject.as_str();
         if !previous_modes.contains_key(subject) {
-            // An interrupted import leaves the mode IMPORT behind.
-            let mode = client.mode(Some(subject), false).await?.filter(|mode| mode != "IMPORT");
-            client.set_mode(Some(subject), "IMPORT", true).await?;
+            let inherited = false;
+            // An interrupted import leaves the mode IMPORT behind, which is not one to restore.
+            let mode = client.mode(Some(subject), inherited).await?.filter(|mode| mode != "IMPORT");
+            // `force` allows IMPORT although there are schemas already.
+            let force = true;
+            client.set_mode(Some(subject), "IMPORT", force).await?;
             previous_modes.insert(subject, mode);
         }
         client.import(version).await.map_err(|error| Failure::new(error).about(name(version)))?;
     }
-    // A version cannot be deleted while a live one refers to it.
+    // A version cannot be deleted while a live one refers to it, so the order is reversed.
     for version in versions.iter().rev().filter(|version| version.deleted) {
-        let deleted = client.delete_version(&version.subject, Some(version.version), false).await;
+        let permanent = false;
+        let deleted = client.delete_version(&version.subject, Some(version.version), permanent).await;
         deleted.map_err(|error| Failure::new(error).about(name(version)))?;
     }
     Ok(())
 }
 
+/// Gives each subject back its own mode. `None` means that it had none.
 async fn restore_modes(client: &Client, modes: BTreeMap<&str, Option<String>>) -> Result<(), Failure> {
+    let force = true;
     for (subject, mode) in modes {
         match mode {
-            Some(mode) => client.set_mode(Some(subject), &mode, true).await?,
+            Some(mode) => client.set_mode(Some(subject), &mode, force).await?,
             None => client.delete_mode(subject).await?,
         }
     }
@@ -236,18 +256,22 @@ async fn restore_modes(client: &Client, modes: BTreeMap<&str, Option<String>>) -
 
 /// Sets what differs. The modes come last, because READONLY blocks changes.
 async fn apply(client: &Client, settings: Settings) -> Result<(), Failure> {
+    let inherited = false;
     for (scope, (config, _)) in &settings {
         if let Some(config) = config
-            && client.config(scope.as_deref(), false).await?.as_ref() != Some(config)
+            && client.config(scope.as_deref(), inherited).await?.as_ref() != Some(config)
         {
             client.set_config(scope.as_deref(), config.clone()).await?;
         }
     }
+
+    // `force` allows IMPORT although there are schemas already.
+    let force = true;
     for (scope, (_, mode)) in &settings {
         if let Some(mode) = mode
-            && client.mode(scope.as_deref(), false).await?.as_ref() != Some(mode)
+            && client.mode(scope.as_deref(), inherited).await?.as_ref() != Some(mode)
         {
-            client.set_mode(scope.as_deref(), mode, true).await?;
+            client.set_mode(scope.as_deref(), mode, force).await?;
         }
     }
     Ok(())

@@ -1,4 +1,7 @@
 //! `vltava setup add`: writes the directory of a new broker, from that of an existing one.
+//!
+//! The *site* is the directory that `vltava setup init` has written. It has a directory for each host, with a folder
+//! for each *part*: the node, and the Connect worker.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,6 +47,7 @@ pub(super) fn settings(arguments: &[String]) -> Result<Pairs, Failure> {
 }
 
 impl Add {
+    /// Writes the host's directory unless it exists, and deploys with `--deploy`. It can be repeated.
     pub(super) fn run(self) -> Result<Report, Failure> {
         let settings = settings(&self.set)?;
         let site = Site::open(&self.directory)?;
@@ -58,11 +62,14 @@ impl Add {
                 )));
             }
             Some(host) => {
+                // Existing files are never overwritten, so they must already have the keys of `--set`.
                 properties::require_applied(&site, host, &settings)?;
                 "kept the existing"
             }
             None => {
                 if self.deploy {
+                    // Before anything is written, this checks that all hosts respond, the new one too, and that this
+                    // copy of the site is the newest.
                     let (mut all, _) = certificates::active_and_revoked(&site)?;
                     all.push(Host { name: self.host.clone(), directory: directory.clone(), parts: BTreeMap::new() });
                     deploy::require_possible(&site, &all)?;
@@ -89,35 +96,42 @@ impl Add {
         Ok(report)
     }
 
+    /// Writes the new host's directory as a copy of the first broker that is not revoked. The copy gets its own
+    /// addresses, node id and certificates.
     fn write(&self, site: &Site, hosts: &[Host], settings: &Pairs) -> Result<(), Failure> {
         let (active, _) = certificates::active_and_revoked(site)?;
         let Some(model) = active.iter().find(|host| host.has_role("broker")) else {
             return Err(Failure::new(format!("{} has no broker to copy", site.directory.display())));
         };
+        // `hosts` includes the revoked ones, so their ids are not used again.
         let highest_id = hosts.iter().filter_map(|host| host.node_id().ok()).max().unwrap_or(0);
 
         let mut parts = model.parts.clone();
+        // The bundle has the model's files for each part.
         let mut bundle = model.bundle(&Part::ALL)?;
-        for (part, own) in &mut parts {
-            properties::move_listeners(own, &model.name, &self.host);
+        for (part, own_properties) in &mut parts {
+            properties::move_listeners(own_properties, &model.name, &self.host);
             let own_files = bundle.entry(*part).or_default();
+            // `PUBLIC` is a certificate from a company's CA. It names the model's host, so it cannot be copied.
             if own_files.remove(PUBLIC).is_some() {
                 terminal::warn(&format!("{} has a {PUBLIC}; give {} one too", model.name, self.host));
             }
 
             if *part == Part::Node {
-                properties::make_broker(own, highest_id.saturating_add(1));
-                let workers = host::list(own, CONSOLE_CONNECT_URL);
+                properties::make_broker(own_properties, highest_id.saturating_add(1));
+                let workers = host::list(own_properties, CONSOLE_CONNECT_URL);
+                // The console tries the workers in their order, so the new host's own worker comes first.
                 if workers.contains(&properties::worker_url(&model.name).as_str()) {
                     let urls = format!("{},{}", properties::worker_url(&self.host), workers.join(","));
-                    properties::set(own, CONSOLE_CONNECT_URL, &urls);
+                    properties::set(own_properties, CONSOLE_CONNECT_URL, &urls);
                 }
                 // A copied rack would put replicas into one zone without anybody noticing.
-                if pairs::value(own, RACK).is_some() && pairs::value(settings, RACK).is_none() {
+                if pairs::value(own_properties, RACK).is_some() && pairs::value(settings, RACK).is_none() {
                     return Err(Failure::usage(format!("the brokers have racks; pass --set {RACK}=RACK")));
                 }
-                own_files.extend(properties::apply(own, settings)?);
-                for warning in properties::validate(own, settings)?.iter() {
+                // `apply` sets the keys, and returns a file for each secret among them.
+                own_files.extend(properties::apply(own_properties, settings)?);
+                for warning in properties::validate(own_properties, settings)?.iter() {
                     terminal::warn(warning);
                 }
             }

@@ -1,4 +1,7 @@
 //! The cluster's CA: which certificates a host has, the record of all that were issued, and their revocation.
+//!
+//! The *site* is the cluster's directory on the workstation, and its folder `private` has the CA. A host's *parts* are
+//! its node and its Connect worker. A certificate's *owner* is a host's name, or `private` for the administrator.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,6 +22,7 @@ use super::site::{ADMIN_CERTIFICATE, CA, CA_KEY, CRL, PRIVATE, Site, TRUST};
 const ORGANIZATION: &str = "vltava-system";
 const CERTIFICATE_DAYS: i64 = 365;
 const CA_DAYS: i64 = 3650;
+/// The folder in `private` with a copy of each issued certificate, without its key, by owner.
 const ISSUED: &str = "issued";
 
 /// The common name of a certificate, which is also the name of its file, and its purpose.
@@ -28,6 +32,7 @@ pub(super) struct Identity(&'static str, Purpose);
 pub(super) const ADMIN: Identity = Identity("admin", Purpose::Client);
 
 impl Identity {
+    /// The certificates that a part needs: its own, and one for each service that it can run.
     pub(super) fn of(part: Part) -> &'static [Identity] {
         match part {
             Part::Node => &[
@@ -46,6 +51,7 @@ impl Identity {
     }
 }
 
+/// In seconds since 1970.
 fn now() -> i64 {
     Clock::system().now_ms() / 1000
 }
@@ -62,9 +68,11 @@ fn certificate_pem(der: &[u8]) -> String {
 }
 
 /// The serial number of the first certificate in a file, which may also contain a key.
+/// `None` if the file does not exist.
 pub(super) fn serial_in(file: &Path) -> Result<Option<Serial>, Failure> {
     let Some(content) = files::read_if_present(file)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&content);
+    // Base64 has no dash, so the next one starts the END line.
     let encoded = text.split_once("-----BEGIN CERTIFICATE-----").and_then(|(_, rest)| rest.split('-').next());
     let der = encoded.and_then(|encoded| STANDARD.decode(String::from_iter(encoded.split_whitespace())).ok());
     let serial = der.and_then(|der| Serial::of(&der));
@@ -99,8 +107,10 @@ pub(super) fn import_ca(chain: &Path, key: &Path) -> Result<Files, Failure> {
     ca_files(&authority, key_pem, trust.into_bytes())
 }
 
+/// The CA's files: its key, its certificate, `trust` with which servers are verified, and an empty revocation list.
 fn ca_files(authority: &Authority, key: Vec<u8>, trust: Vec<u8>) -> Result<Files, Failure> {
-    let list = authority.revoke(None, &[], now())?;
+    let earlier_list = None;
+    let list = authority.revoke(earlier_list, &[], now())?;
     Ok(Files::from([
         (CA_KEY.to_owned(), key),
         // Without the root, so that the company's other certificates authenticate no client.
@@ -149,6 +159,7 @@ impl Revocations {
         Ok(())
     }
 
+    /// Replaces this CA's list in a file, or adds it. Fails if that would make a revoked certificate valid again.
     fn copy_to(&self, path: &Path) -> Result<(), Failure> {
         let text = if path.exists() { files::read_text(path)? } else { String::new() };
         let updated = match lists_in(path, &text)?.iter().find(|list| list.has_issuer_of(&self.0)) {
@@ -173,6 +184,7 @@ fn lists_in(path: &Path, text: &str) -> Result<Vec<RevocationList>, Failure> {
 }
 
 /// The certificates in a host's directory, without `public.pem`.
+/// That file is from a company's CA, so this CA cannot revoke it.
 pub(super) fn current_serials(host: &Host) -> Result<Vec<Serial>, Failure> {
     let mut serials = Vec::new();
     for part in host.parts.keys() {
@@ -185,6 +197,7 @@ pub(super) fn current_serials(host: &Host) -> Result<Vec<Serial>, Failure> {
 
 /// All certificates that this directory has issued or has learned of, by their owner.
 pub(super) fn all_issued(site: &Site) -> Result<BTreeMap<String, Vec<Serial>>, Failure> {
+    // The learned ones were issued by other copies of the directory, and reported by the hosts.
     let mut issued = History::read(site)?.learned()?;
     for owner in files::names(&site.private(ISSUED))? {
         for serial in recorded(site, &owner)? {
@@ -194,6 +207,7 @@ pub(super) fn all_issued(site: &Site) -> Result<BTreeMap<String, Vec<Serial>>, F
     Ok(issued)
 }
 
+/// The certificates that this copy of the directory has issued to an owner.
 fn recorded(site: &Site, owner: &str) -> Result<Vec<Serial>, Failure> {
     let records = site.private(ISSUED).join(owner);
     let mut serials = Vec::new();
@@ -266,6 +280,8 @@ impl<'a> Signer<'a> {
         let pem = format!("{}{}{chain}", issued.key_pem, issued.certificate_pem).into_bytes();
         // A company's intermediate may have name constraints that exclude the host.
         if purpose != Purpose::Client {
+            // This makes a TLS handshake in memory that trusts only the CA. `None` skips the comparison with a host
+            // name.
             check_key(&pem, Some(chain.as_bytes()), None).map_err(|reason| {
                 let remedy =
                     "use a host name that the CA's name constraints permit, or a new directory with another CA";
@@ -288,6 +304,7 @@ impl<'a> Signer<'a> {
     }
 
     /// One of an owner's certificates, without a key, if all of them are revoked.
+    /// `None` also if the owner has no certificate on record.
     pub(super) fn revoked_certificate(&self, owner: &str) -> Result<Option<Vec<u8>>, Failure> {
         let Revocations(list) = Revocations::read(self.site)?;
         if !self.issued_to(owner)?.iter().all(|serial| list.contains(serial)) {
@@ -332,6 +349,7 @@ impl<'a> Signer<'a> {
             let list = self.authority.revoke(Some(&earlier), &added, now())?;
             files::write(&self.site.private(CRL), format!("{}\n", list.pem()).as_bytes(), Readers::Owner)?;
         }
+        // The list is distributed even if it has not changed, so that a repeated command completes an interrupted one.
         Revocations::read(self.site)?.distribute(&self.site.hosts()?)?;
         Ok(added.len())
     }

@@ -1,4 +1,6 @@
 //! What `deploy` asks of the running cluster. It connects to the listener `SERVICES` with `admin.pem`.
+//!
+//! A `Finding` is a problem that the checks of `vltava cluster health` report, with its cause and its remedy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,6 +58,8 @@ fn failure_of(finding: &Finding) -> Failure {
 
 /// Fails if the warnings about stopping a node include an outage that no wait can avoid.
 pub(super) fn require_no_outage(id: NodeId, warnings: &[Finding]) -> Result<(), Failure> {
+    // These checks report that partitions would be offline or reject `acks=all`, and that the quorum would lose its
+    // majority.
     match warnings.iter().find(|finding| ["no-redundancy", "quorum-majority"].contains(&finding.check)) {
         Some(outage) => Err(failure_of(outage).about(format!("node {id} was not restarted"))),
         None => Ok(()),
@@ -103,7 +107,8 @@ impl<'a> Cluster<'a> {
     /// Succeeds if the quorum has a leader. Returns the ids of the voters and of all registered brokers.
     pub(super) async fn known_nodes(&self) -> Result<BTreeSet<NodeId>, Failure> {
         let quorum = self.admin.describe_quorum().await?;
-        let cluster = self.admin.describe_cluster(true).await?;
+        let includes_fenced = true;
+        let cluster = self.admin.describe_cluster(includes_fenced).await?;
         let expected = self.site.cluster_id()?;
         if cluster.cluster_id != expected {
             let file = self.site.private(CLUSTER_ID);
@@ -122,7 +127,8 @@ impl<'a> Cluster<'a> {
             return Err(Failure::new("the quorum has no leader"));
         }
         let replica_checks = [OFFLINE.name, UNDER_MIN_ISR.name, UNDER_REPLICATED.name];
-        let counts = |check: &str| check == VOTER_BEHIND.name || (needs_replicas && replica_checks.contains(&check));
+        let is_relevant =
+            |check: &str| check == VOTER_BEHIND.name || (needs_replicas && replica_checks.contains(&check));
         for host in hosts {
             let id = host.node_id()?;
             if host.has_role("broker") && !snapshot.is_alive(id) {
@@ -131,7 +137,8 @@ impl<'a> Cluster<'a> {
                     "broker {id} does not serve; `ssh root@{name} journalctl -u vltava` shows its log"
                 )));
             }
-            if let Some(finding) = findings.iter().find(|finding| counts(finding.check) && finding.nodes.contains(&id))
+            if let Some(finding) =
+                findings.iter().find(|finding| is_relevant(finding.check) && finding.nodes.contains(&id))
             {
                 return Err(failure_of(finding));
             }
@@ -155,6 +162,7 @@ impl<'a> Cluster<'a> {
 
     /// Creates the user `admin` if it is missing, and returns whether it was. An existing password stays.
     pub(super) async fn add_missing_admin(&self) -> Result<bool, Failure> {
+        // An empty list of names requests all users.
         let users = self.admin.describe_scram_credentials(Vec::<String>::new()).await?;
         if users.contains_key(ADMIN_USER) {
             return Ok(false);
@@ -181,6 +189,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether `admin.password` has the password of `admin`. `None` if the brokers cannot tell.
     pub(super) async fn has_saved_password(&self) -> Option<bool> {
+        // The brokers compare the password with the stored SCRAM credential.
         let password = terminal::password::in_file(&self.site.private(ADMIN_PASSWORD)).ok()?;
         let stored = activity::passwords::compare(&self.admin.within(COMPARE_TIMEOUT), ADMIN_USER, &password).await;
         let stored = stored.ok()?.into_iter().find(|stored| stored.mechanism == ScramMechanism::Sha512)?;
@@ -199,6 +208,7 @@ impl<'a> Cluster<'a> {
             for outcome in self.admin.create_acls(missing).await.into_values() {
                 outcome?;
             }
+            // A new cluster has no ACLs at all, and gets them without a warning.
             if !existing.is_empty() {
                 terminal::end_progress();
                 terminal::warn(&format!(

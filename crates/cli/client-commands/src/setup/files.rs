@@ -65,6 +65,7 @@ pub(super) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
+/// Reads the files that `names` lists. Fails for a subdirectory, or for a name that is not plain.
 pub(super) fn read_all(directory: &Path) -> Result<Files, Failure> {
     let mut files = Files::new();
     for name in names(directory)? {
@@ -92,11 +93,14 @@ pub(super) fn write(path: &Path, content: &[u8], readers: Readers) -> Result<(),
 }
 
 /// Writes the next version of a file beside it, under a hidden name. The caller must hold a lock.
+/// Returns that name's path, which `rename` puts in place.
 pub(super) fn stage(path: &Path, content: &[u8], readers: Readers) -> Result<PathBuf, Failure> {
     let staged = staging_path(path);
+    // A killed command may have left one behind.
     remove(&staged)?;
 
     let write = || {
+        // The file is private from its creation on, and gets further readers only when it is complete.
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
         file.write_all(content)?;
         match readers {
@@ -116,6 +120,7 @@ pub(super) fn stage(path: &Path, content: &[u8], readers: Readers) -> Result<Pat
 /// Creates a directory with these files, whose names may contain subdirectories. The caller must hold a lock.
 pub(super) fn create_directory_with(path: &Path, files: &Files) -> Result<(), Failure> {
     let staged = staging_path(path);
+    // A killed command may have left one behind.
     if staged.exists() {
         std::fs::remove_dir_all(&staged).map_err(|error| cannot("remove", &staged, &error))?;
     }
@@ -150,6 +155,7 @@ pub(super) fn remove(path: &Path) -> Result<(), Failure> {
 pub(super) fn lock(path: &Path) -> Result<File, Failure> {
     let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
     let file = opened.map_err(|error| cannot("open", path, &error))?;
+    // The first attempt does not block, so that the note appears only if there is a wait.
     if file.try_lock().is_err() {
         terminal::note(&format!("waiting for another command, which has locked {}", path.display()));
         file.lock().map_err(|error| cannot("lock", path, &error))?;

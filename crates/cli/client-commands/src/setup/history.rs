@@ -5,6 +5,8 @@
 //! also if two copies have diverged, and a killed deployment leaves no id that its own directory lacks.
 //!
 //! A stamp also lists the issued certificates, so that any copy can revoke those of another.
+//!
+//! The *site* is one copy of the directory. A certificate's owner is a host, or `PRIVATE` for the administrator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -38,6 +40,7 @@ pub(super) struct Stamp {
     time: i64,
     /// `USER@WORKSTATION`. It is only shown, and empty if an earlier version has stored the stamp.
     author: String,
+    /// All certificates that the deploying copy knew.
     issued: Serials,
     /// The hosts whose certificates are all revoked.
     revoked_hosts: BTreeSet<String>,
@@ -77,6 +80,7 @@ pub(super) fn exchange(file: &Path, replacement: Option<Replacement>) -> Result<
     Ok(Some(next))
 }
 
+/// `None` if the file does not exist.
 fn read_json<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Failure> {
     if !file.try_exists().map_err(|error| files::cannot("read", file, &error))? {
         return Ok(None);
@@ -139,6 +143,7 @@ pub(super) struct Stamps(pub(super) BTreeMap<String, Option<Stamp>>);
 
 impl Stamps {
     /// The stamps of this directory's cluster, with their hosts.
+    /// A stamp is of this cluster if it has a certificate in common with this directory.
     fn of_own_cluster(&self, site: &Site) -> Result<Vec<(&str, &Stamp)>, Failure> {
         let own: BTreeSet<String> = own_stamp(site)?.issued.into_values().flatten().collect();
         let mut found = Vec::new();
@@ -161,6 +166,7 @@ impl Stamps {
     }
 
     /// Whether storing this stamp keeps the other copies from deploying.
+    /// It does if it starts a deployment whose id no host has yet.
     pub(super) fn is_new(&self, next: &Stamp) -> bool {
         !self.0.values().flatten().any(|stamp| stamp.id == next.id)
     }
@@ -205,6 +211,7 @@ impl Stamps {
         let mut history = History::read(site)?;
         for (name, stamp) in self.of_own_cluster(site)? {
             for (owner, serials) in &stamp.issued {
+                // The names and the serial numbers come from a host, so they are validated before they are saved.
                 let is_owner = owner == PRIVATE || host::name(owner).is_ok();
                 if !is_owner || serials.iter().any(|serial| Serial::from_hex(serial).is_none()) {
                     return Err(Failure::new(format!("{name} reports a malformed list of certificates")));
@@ -229,6 +236,7 @@ impl Stamps {
         let is_current =
             |stamp: &Stamp| history.ids.last() == Some(&stamp.id) && stamp.revoked_hosts == own.revoked_hosts;
         if !has_changes && self.0.values().all(|stamp| stamp.as_ref().is_some_and(is_current)) {
+            // Nothing changes on the hosts. A stamp that lacks certificates gets them under its present id.
             let incomplete = self.0.values().flatten().find(|stamp| stamp.issued != own.issued);
             return Ok(incomplete.map(|stamp| Stamp { issued: own.issued, ..stamp.clone() }));
         }
@@ -237,6 +245,7 @@ impl Stamps {
         history.ids.extend(overwritten.into_iter().cloned());
         let id = format!("{:032x}", u128::from_be_bytes(Random::system().next_16()));
         history.ids.push(id.clone());
+        // The oldest ids are dropped.
         history.ids.drain(..history.ids.len().saturating_sub(MAX_IDS));
         history.save(site)?;
         Ok(Some(Stamp { id, time: Clock::system().now_ms() / 1000, author: author(), ..own }))

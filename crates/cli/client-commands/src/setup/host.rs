@@ -73,7 +73,9 @@ impl Part {
 }
 
 /// Checks a host's name, which becomes a directory, an argument of `ssh`, a listener and a name in certificates.
+/// Returns it in lower case.
 pub(super) fn name(text: &str) -> Result<String, String> {
+    // DNS allows a label, the text between two dots, 63 characters.
     let is_label = |label: &str| {
         let has_plain_characters = label.chars().all(|character| character.is_ascii_alphanumeric() || character == '-');
         (1..=63).contains(&label.len()) && has_plain_characters && !label.starts_with('-') && !label.ends_with('-')
@@ -115,6 +117,7 @@ pub(super) struct Host {
 }
 
 impl Host {
+    /// Reads a host's directory. It has each part whose folder exists.
     pub(super) fn read(directory: &Path, name: &str) -> Result<Host, Failure> {
         let mut parts = BTreeMap::new();
         for part in Part::ALL {
@@ -147,6 +150,7 @@ impl Host {
         self.parts.get(&part).map(|properties| list(properties, key)).unwrap_or_default()
     }
 
+    /// The failure for something that its `server.properties` must have.
     fn lacks(&self, what: &str) -> Failure {
         Failure::new(format!("{} must have {what}", self.path(Part::Node, Part::Node.properties_file()).display()))
     }
@@ -163,6 +167,7 @@ impl Host {
 
     /// The `HOST:PORT` that its broker advertises for a listener.
     pub(super) fn address(&self, listener: &str) -> Result<String, Failure> {
+        // An advertised listener comes first, so it takes precedence.
         let entries = [self.list(Part::Node, "advertised.listeners"), self.list(Part::Node, "listeners")].concat();
         let address = entries.into_iter().find_map(|entry| {
             let (name, address) = entry.split_once("://")?;
@@ -180,6 +185,7 @@ impl Host {
         self.https_url(Part::Connect, "listeners")
     }
 
+    /// The first `https` URL in the list under `key`, with a host name that others can reach.
     fn https_url(&self, part: Part, key: &str) -> Option<String> {
         let address = self.list(part, key).into_iter().find_map(|url| url.strip_prefix("https://"))?;
         Some(format!("https://{}", self.reachable(address.trim_end_matches('/'))))

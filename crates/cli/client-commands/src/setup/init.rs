@@ -1,4 +1,7 @@
 //! `vltava setup init`: writes the directory of a new cluster, without contacting a host.
+//!
+//! The *site* is that directory. Its folder `private` has the CA and the administrator's credentials, and each host has
+//! a folder for each of its *parts*: the node, and the Connect worker.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -52,6 +55,7 @@ pub(super) struct Init {
 }
 
 impl Init {
+    /// Writes what the directory lacks, and keeps everything that it has. So a repeated command completes a killed one.
     pub(super) fn run(self) -> Result<Report, Failure> {
         let mut settings: Pairs = self.store.iter().map(|url| (STORE_URL.to_owned(), url.clone())).collect();
         settings.extend(super::add::settings(&self.set)?);
@@ -62,6 +66,7 @@ impl Init {
         let site = Site::create(&self.directory)?;
         let existing = site.hosts()?;
         require_same_cluster(&site, &existing, &hosts, imported.as_ref())?;
+        // Existing files are never overwritten, so they must already have the keys of `--set`.
         for kept in existing.iter().filter(|kept| self.hosts.contains(&kept.name)) {
             properties::require_applied(&site, kept, &settings)?;
         }
@@ -73,7 +78,7 @@ impl Init {
             );
         }
 
-        // The proxies forward to each other only with the same secret.
+        // The REST proxies forward to each other only with the same secret, so that of an existing node is used again.
         let earlier = existing.iter().find(|host| host.has(Part::Node));
         let proxy_secret = earlier.map(|host| files::read(&host.path(Part::Node, PROXY_SECRET))).transpose()?;
         let mut node_files = secrets;
@@ -91,7 +96,8 @@ impl Init {
                 }
                 continue;
             }
-            // A killed `init` leaves the same state, so this cannot be an error.
+            // The host has certificates on record, so its directory may have been deleted. A killed `init` leaves the
+            // same state, so this cannot be an error.
             if !signer.issued_to(&host.name)?.is_empty() {
                 terminal::warn(&format!(
                     "{} is written again, without later edits, secrets and public.pem; if the host was deployed, copy \
@@ -99,13 +105,16 @@ impl Init {
                     host.directory.display()
                 ));
             }
+            // The bundle has each part's files, apart from the properties and the keys that `write_host` adds.
             let mut bundle = Bundle::new();
             for part in host.parts.keys() {
-                let mut own = if *part == Part::Node { node_files.clone() } else { Files::new() };
-                own.insert(TRUST.to_owned(), files::read(&site.private(TRUST))?);
-                bundle.insert(*part, own);
+                let mut part_files = if *part == Part::Node { node_files.clone() } else { Files::new() };
+                part_files.insert(TRUST.to_owned(), files::read(&site.private(TRUST))?);
+                bundle.insert(*part, part_files);
             }
             // A revoked machine may be in other hands. With this in place of keys, `deploy` skips it until `--replace`.
+            // It is a revoked certificate without a key, and present only if all of the host's certificates are
+            // revoked.
             let revoked = signer.revoked_certificate(&host.name)?;
             write_host(&site, host, bundle, |identity| match &revoked {
                 Some(certificate) => Ok(certificate.clone()),
@@ -146,6 +155,7 @@ impl Init {
         let mut warnings = BTreeSet::new();
         for (index, name) in self.hosts.iter().enumerate() {
             let mut node = properties::node(&self.hosts, index, workers, has_store);
+            // `apply` sets the keys, and returns a file for each secret among them. These are the same for all nodes.
             secrets = properties::apply(&mut node, settings)?;
             warnings.extend(properties::validate(&node, settings)?);
             hosts.push(Host { parts: [(Part::Node, node)].into(), ..empty_host(name) });
@@ -154,6 +164,7 @@ impl Init {
             terminal::warn(warning);
         }
 
+        // The workers come last, because their properties name the addresses of all nodes.
         hosts.extend(workers.iter().filter(|name| !self.hosts.contains(name)).map(empty_host));
         for index in 0..hosts.len() {
             if workers.contains(&hosts[index].name) {
@@ -166,6 +177,7 @@ impl Init {
 }
 
 /// Whether a worker runs beside a node that gets its access to the store from the machine.
+/// The worker's connectors could then use that cloud role too.
 pub(super) fn lends_cloud_role(host: &Host) -> bool {
     let Some(node) = host.parts.get(&Part::Node) else { return false };
     let value = |key: &str| pairs::value(node, key).filter(|value| !value.is_empty());
@@ -187,6 +199,7 @@ fn require_same_cluster(
         format!("hosts but no {PRIVATE}/{CA}; restore {PRIVATE}/ from your copy")
     } else if ca.as_ref().zip(imported).is_some_and(|(own, imported)| imported.get(CA) != Some(own)) {
         "another CA".to_owned()
+    // All nodes of a cluster have the same voters, so the first wanted host stands for all.
     } else if existing.iter().any(|host| host.has(Part::Node) && voters(host) != voters(&wanted[0])) {
         "other controllers; `vltava setup add` adds a broker to it; if it was never deployed, delete the directory and \
          repeat this command"
@@ -201,6 +214,7 @@ fn require_same_cluster(
 }
 
 /// Writes what `private` lacks. Returns whether it lacked anything.
+/// `imported` has the files of the CA of `--ca`. Without it, a CA is generated.
 fn write_private(site: &Site, imported: Option<Files>) -> Result<bool, Failure> {
     let directory = site.directory.join(PRIVATE);
     if !directory.exists() {
@@ -214,6 +228,7 @@ fn write_private(site: &Site, imported: Option<Files>) -> Result<bool, Failure> 
         files::create_directory_with(&directory, &private)?;
     }
 
+    // `admin.pem` comes last, because the CA that signs it is read from the folder. So only that file can be missing.
     let admin = site.private(ADMIN_CERTIFICATE);
     if admin.exists() {
         return Ok(false);
@@ -223,6 +238,7 @@ fn write_private(site: &Site, imported: Option<Files>) -> Result<bool, Failure> 
 }
 
 /// Creates a host's directory with its properties, its keys, the revocation list, and the files in `bundle`.
+/// `key_of` gives the PEM file for each certificate that a part needs.
 pub(super) fn write_host(
     site: &Site,
     host: &Host,
@@ -231,13 +247,14 @@ pub(super) fn write_host(
 ) -> Result<(), Failure> {
     let mut all = Files::new();
     for (part, own_properties) in &host.parts {
-        let mut own = bundle.remove(part).unwrap_or_default();
-        own.insert(part.properties_file().to_owned(), properties::text(own_properties));
-        own.entry(CRL.to_owned()).or_insert(files::read(&site.private(CRL))?);
+        let mut part_files = bundle.remove(part).unwrap_or_default();
+        part_files.insert(part.properties_file().to_owned(), properties::text(own_properties));
+        // A copied `crl.pem` stays, because it may also have the lists of other CAs.
+        part_files.entry(CRL.to_owned()).or_insert(files::read(&site.private(CRL))?);
         for identity in Identity::of(*part) {
-            own.insert(identity.file(), key_of(*identity)?);
+            part_files.insert(identity.file(), key_of(*identity)?);
         }
-        all.extend(own.into_iter().map(|(name, content)| (format!("{}/{name}", part.folder()), content)));
+        all.extend(part_files.into_iter().map(|(name, content)| (format!("{}/{name}", part.folder()), content)));
     }
     files::create_directory_with(&host.directory, &all)
 }
@@ -252,6 +269,7 @@ fn new_cluster_id() -> String {
     }
 }
 
+/// A new secret: 24 random bytes in URL-safe Base64, with a line feed.
 fn random_line() -> Vec<u8> {
     format!("{}\n", URL_SAFE_NO_PAD.encode(runtime::random_bytes::<24>())).into_bytes()
 }

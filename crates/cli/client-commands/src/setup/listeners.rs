@@ -1,4 +1,7 @@
 //! Connects to the hosts' TLS listeners, to see that they are up and which certificate they present.
+//!
+//! A *part* is the node or the Connect worker of a host. `SERVICES` is the broker's listener for clients with a
+//! certificate.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -38,6 +41,7 @@ impl Probe {
     pub(super) fn new(site: &Site) -> Result<Probe, Failure> {
         let own = files::read(&site.private(ADMIN_CERTIFICATE))?;
         Ok(Probe(tls::client_config(ClientTls {
+            // The two `None` are the passwords of the store and of the key. `admin.pem` is not encrypted.
             identity: Some(tls::store::identity(&own, tls::StoreKind::Pem, None, None)?),
             roots: tls::store::roots_of_pem(&files::read(&site.private(TRUST))?)?,
             checks_name: true,
@@ -51,6 +55,7 @@ impl Probe {
     }
 
     /// Succeeds if the host's worker has joined its group. It listens some seconds before that.
+    /// A host without a worker passes.
     pub(super) async fn require_joined_worker(&self, host: &Host) -> Result<(), Failure> {
         let Some(url) = host.worker_url() else { return Ok(()) };
         let client = http_client::Builder::new(Some(self.0.clone())).timeout(TIMEOUT).build()?;
@@ -61,11 +66,13 @@ impl Probe {
         }
     }
 
+    /// Makes a TLS handshake with `HOST:PORT`, and returns the serial number of the server's certificate.
     fn handshake(&self, address: &str) -> io::Result<Serial> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let mut connection = ClientConnection::new(self.0.clone(), name).map_err(io::Error::other)?;
 
+        // The addresses of the name are tried in their order, until one accepts.
         let mut connected = Err(io::Error::other("its name has no address"));
         for candidate in address.to_socket_addrs()? {
             connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, TIMEOUT));

@@ -9,6 +9,7 @@ use super::install::{DiskState, State};
 /// What is known about one node.
 #[derive(Clone, Debug)]
 pub(super) struct Facts<'a> {
+    /// What its host has reported.
     pub(super) state: &'a State,
     pub(super) is_controller: bool,
     /// The workstation has started it before.
@@ -21,6 +22,7 @@ pub(super) struct Facts<'a> {
 pub(super) enum Action {
     /// It runs. It may need a restart.
     Keep,
+    /// It is stopped, and its disk is formatted.
     Start,
     /// Format it as a part of a new cluster, before any node starts.
     Found,
@@ -45,6 +47,7 @@ pub(super) fn decide(nodes: &[Facts<'_>], has_markers: bool) -> Vec<Result<Actio
     let has_cluster_run = has_markers || nodes.iter().any(has_run);
 
     let action = |node: &Facts<'_>| match &node.state.disk {
+        // The disk belongs to another cluster or node.
         DiskState::Foreign(reason) => Err(Obstacle::Unusable(reason.clone())),
         // A node with one failed disk of several still needs its certificates.
         _ if node.state.is_running => Ok(Action::Keep),

@@ -1,4 +1,7 @@
 //! The administrator's profile, which `deploy` saves on the workstation.
+//!
+//! The profile has the name of the *site*, which is the cluster's directory. It counts as that site's own only if its
+//! trust store is the site's `trust.pem`. Any other profile of that name is left alone.
 
 use terminal::exit::Failure;
 use terminal::pairs::{self, Pairs};
@@ -43,6 +46,7 @@ pub(super) fn remove_host(site: &Site, name: &str, known: &[Host]) -> Result<(),
     Ok(())
 }
 
+/// Removes the entries with the host `name`, and the addresses of the `known` hosts, from each list of addresses.
 pub(super) fn remove_addresses(settings: &mut Pairs, name: &str, known: &[Host]) -> Result<(), Failure> {
     let has_name = |entry: &str| {
         let address = entry.split_once("://").map_or(entry, |(_, address)| address);
@@ -67,6 +71,8 @@ fn set_list(settings: &mut Pairs, key: &str, entries: &[String]) {
 
 /// Creates the profile. In an existing one, it only adds the addresses of new hosts, and removes those of revoked ones,
 /// which must not receive the password. It also takes over a new password of `admin`. Returns a line for the user.
+/// `is_password_current` says whether the cluster has the password in `admin.password`, and is `None` if that is
+/// unknown.
 pub(super) fn save(
     site: &Site,
     hosts: &[Host],
@@ -117,6 +123,7 @@ pub(super) fn save(
 
 /// Gives a profile of `admin` the password in the directory, if the cluster has confirmed it. Another administrator
 /// may have changed either. Returns a warning if the profile or the file may be out of date.
+/// `is_password_current` is that confirmation, and `None` if the brokers cannot tell.
 pub(super) fn update_password(
     site: &Site,
     settings: &mut Pairs,
@@ -133,10 +140,11 @@ pub(super) fn update_password(
 
     // The operator may have removed the file, or have given the profile another login or a config provider's variable.
     let is_admin = terminal::connect::settings::user_name(settings).as_deref() == Some(ADMIN_USER);
-    let own = pairs::value(settings, "sasl.password").filter(|own| !config::has_variable(own));
-    let Some(own) = own.filter(|_| is_admin && path.exists()) else { return Ok(None) };
+    let profile_password =
+        pairs::value(settings, "sasl.password").filter(|profile_password| !config::has_variable(profile_password));
+    let Some(profile_password) = profile_password.filter(|_| is_admin && path.exists()) else { return Ok(None) };
     let password = terminal::password::in_file(&path)?;
-    if own == password.trim() {
+    if profile_password == password.trim() {
         return Ok(None);
     }
     if is_password_current.is_none() {
@@ -149,6 +157,8 @@ pub(super) fn update_password(
     Ok(None)
 }
 
+/// The settings with which a new profile authenticates as `admin`. With `SASL_INHERIT`, the Schema Registry gets the
+/// same user and password.
 fn login(site: &Site, trust: String) -> Result<Pairs, Failure> {
     let settings = [
         ("security.protocol", "SASL_SSL".to_owned()),

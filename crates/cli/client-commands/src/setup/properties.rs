@@ -19,14 +19,18 @@ const REPLICATION_FACTOR: usize = 3;
 const SECRETS_PROVIDER: &str = "secrets";
 const HEADER: &str = "# Edit this file on the workstation, and run `vltava setup deploy`.\n";
 
+/// Parses this file's own templates, which have `key=value` on each line and no escapes.
 fn parse(text: &str) -> Pairs {
     let pairs = text.lines().filter_map(|line| line.trim().split_once('='));
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
+/// The content of a properties file, with Java's escapes.
 pub(super) fn text(properties: &Pairs) -> Vec<u8> {
     let mut text = HEADER.to_owned();
     for (key, value) in properties {
+        // The key and the value are escaped separately. A pair with an empty value gives `key=`, and one with an empty
+        // key gives `=value`.
         text += Properties::write(&[(key.clone(), String::new())]).trim_end_matches('\n');
         // Java's escapes of `:` and `=` are optional in a value, and would make addresses hard to read.
         let escaped = Properties::write(&[(String::new(), value.clone())]);
@@ -54,6 +58,7 @@ pub(super) fn worker_url(host: &str) -> String {
 }
 
 /// The properties of the node `hosts[index]` of a new cluster.
+/// `workers` are the hosts of the Connect workers, and `has_store` says that an object store is configured.
 pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store: bool) -> Pairs {
     let host = &hosts[index];
     let id = index + 1;
@@ -102,6 +107,7 @@ pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store
     if has_store {
         set(&mut properties, "vltava.tables.listener", &format!("https://{host}:8181"));
     }
+    // The internal topics default to three replicas, which a smaller cluster does not have.
     if factor < REPLICATION_FACTOR {
         properties.extend(parse(&format!(
             "offsets.topic.replication.factor={factor}
@@ -111,6 +117,7 @@ pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store
              share.coordinator.state.topic.min.isr={min_isr}"
         )));
     }
+    // The template is that of a voter.
     if index >= voters.len() {
         remove_controller_role(&mut properties);
     }
@@ -146,10 +153,12 @@ pub(super) fn worker(host: &str, nodes: &[Host]) -> Result<Pairs, Failure> {
 /// Makes a node's properties those of another broker.
 pub(super) fn make_broker(properties: &mut Pairs, id: NodeId) {
     set(properties, "node.id", &id.to_string());
+    // `broker.id` is another name for `node.id`, and would still have the old value.
     properties.retain(|(key, _)| key != "broker.id");
     remove_controller_role(properties);
 }
 
+/// Makes a node a broker only, and removes its controller listeners.
 fn remove_controller_role(properties: &mut Pairs) {
     set(properties, "process.roles", "broker");
     let controllers: Vec<String> =
@@ -176,6 +185,7 @@ pub(super) fn move_listeners(properties: &mut Pairs, from: &str, to: &str) {
     }
 }
 
+/// Replaces the host in `[SCHEME://]HOST:PORT` if it is `from`.
 fn with_host(address: &str, from: &str, to: &str) -> String {
     let (scheme, rest) = address.split_at(address.find("://").map_or(0, |start| start + "://".len()));
     match rest.rsplit_once(':') {
@@ -185,11 +195,13 @@ fn with_host(address: &str, from: &str, to: &str) -> String {
 }
 
 /// Applies `--set` to a node's properties. A secret goes into a file of its own, to which the key then refers.
+/// Returns those files.
 pub(super) fn apply(properties: &mut Pairs, settings: &Pairs) -> Result<Files, Failure> {
     let masker = config::secrets::Masker::default();
     let directory = Part::Node.installed_directory();
     let mut secrets = Files::new();
     for (key, value) in settings {
+        // The masker finds the secrets in a setting. A `${…}` variable only refers to one.
         if config::has_variable(value) || masker.find(key, value).is_empty() {
             set(properties, key, value);
             continue;
@@ -202,6 +214,7 @@ pub(super) fn apply(properties: &mut Pairs, settings: &Pairs) -> Result<Files, F
         secrets.insert(file, value.clone().into_bytes());
     }
 
+    // The config provider that resolves those references is declared once.
     let mut providers = host::list(properties, "config.providers");
     if !secrets.is_empty() && !providers.contains(&SECRETS_PROVIDER) {
         providers.push(SECRETS_PROVIDER);
@@ -245,11 +258,12 @@ pub(super) fn require_applied(site: &Site, host: &Host, settings: &Pairs) -> Res
 
 /// Rejects what no node would start with, and returns the warnings about the keys of `--set`. Variables can be resolved
 /// only on the host.
+/// So an error about a value that has one is ignored.
 pub(super) fn validate(properties: &Pairs, settings: &Pairs) -> Result<Vec<String>, Failure> {
     match Settings::from_properties(properties) {
         Ok((_, warnings)) => {
-            let is_users = |key: &str| pairs::value(settings, key).is_some() && !config::is_about_providers(key);
-            Ok(warnings.iter().filter(|warning| is_users(warning.key())).map(ToString::to_string).collect())
+            let is_set_by_user = |key: &str| pairs::value(settings, key).is_some() && !config::is_about_providers(key);
+            Ok(warnings.iter().filter(|warning| is_set_by_user(warning.key())).map(ToString::to_string).collect())
         }
         Err(mut errors) => {
             errors.retain(|error| !pairs::value(properties, error.key()).is_some_and(config::has_variable));

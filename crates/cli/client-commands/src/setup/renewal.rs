@@ -1,4 +1,7 @@
 //! `vltava certs renew` and `vltava certs revoke`, for the directory of `vltava setup`.
+//!
+//! The *site* is that directory, of which there may be several copies. A host's *stamp* records its last deployment and
+//! the certificates that were known then.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -61,7 +64,7 @@ pub(crate) struct Revoke {
     pub(crate) json: bool,
 }
 
-/// Fails while a broker or a controller would ignore the list, as Apache Kafka does.
+/// Fails while a broker or a controller would ignore the revocation list, as Apache Kafka does.
 fn require_enforcement(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
     block_on_workers(async {
         let cluster = Cluster::connect(site, hosts)?;
@@ -70,6 +73,7 @@ fn require_enforcement(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
     })
 }
 
+/// Deploys with these options. Without any, it only says that a deployment is still needed.
 fn deploy_or_advise(site: &Site, options: Option<Options>, report: &mut Report) -> Result<(), Failure> {
     if let Some(options) = options {
         deploy::run(site, &options)?.add_to(report);
@@ -80,16 +84,21 @@ fn deploy_or_advise(site: &Site, options: Option<Options>, report: &mut Report) 
 }
 
 impl Renew {
+    /// Issues new keys for the administrator and for all hosts that are not revoked. With `--revoke-old`, it deploys
+    /// twice: first the new certificates, and then the list that revokes the old ones.
     pub(crate) fn run(&self) -> Result<Report, Failure> {
         let site = Site::open(&self.directory)?;
         let signer = Signer::open(&site)?;
         let (hosts, _) = certificates::active_and_revoked(&site)?;
 
+        // Before any key is replaced, this checks that all hosts respond and that this copy is the newest.
         if self.deploy {
             deploy::require_possible(&site, &hosts)?;
         }
 
         let admin = site.private(ADMIN_CERTIFICATE);
+        // `renew` and `renew_host` return false if they have kept the files, because those have the operator's own
+        // certificates.
         let has_renewed_admin = signer.renew(PRIVATE, ADMIN, &admin)?;
         let mut kept = if has_renewed_admin { Vec::new() } else { vec!["admin"] };
         for host in &hosts {
@@ -116,6 +125,8 @@ impl Renew {
         if self.revoke_old {
             deploy::run(&site, &Options::default())?;
             require_enforcement(&site, &hosts)?;
+            // These are all certificates that are no longer in use, including those of the `absent` hosts, which are
+            // not deployed.
             let old = certificates::superseded(&site, &hosts)?;
             let absent = certificates::unrevoked_absent_hosts(&site, &hosts)?;
             wait_until_replaced(&site, &hosts, &old).map_err(|failure| failure.about("nothing was revoked"))?;
@@ -125,6 +136,7 @@ impl Renew {
             report.set("revoked", count);
             for name in absent {
                 report.line(format!("revoked all certificates of {name}, which is not deployed"));
+                // Nothing is known of that host but its name.
                 remove_from_profile(&site, &name, &[]);
             }
         }
@@ -144,7 +156,8 @@ fn active_controller(site: &Site, hosts: &[Host]) -> Result<Option<String>, Fail
     Ok(hosts.iter().find(|host| host.node_id().ok() == Some(leader)).map(|host| host.name.clone()))
 }
 
-/// The deployment may fail or come later. A broken profile must not delay it.
+/// Removes a revoked host's addresses from the administrator's profile at once, because the deployment may fail or come
+/// later. A broken profile must not delay it, so a failure is only a warning.
 fn remove_from_profile(site: &Site, name: &str, known: &[Host]) {
     if let Err(failure) = profile::remove_host(site, name, known) {
         terminal::warn(&format!("remove {name} from the profile {} yourself: {failure}", site.name));
@@ -244,6 +257,7 @@ fn wait_until_replaced(site: &Site, hosts: &[Host], old: &[Serial]) -> Result<()
 }
 
 impl Revoke {
+    /// Revokes every known certificate of the lost host, and deploys the list with `--deploy`.
     pub(crate) fn run(&self) -> Result<Report, Failure> {
         let site = Site::open(&self.directory)?;
         let signer = Signer::open(&site)?;
@@ -252,6 +266,7 @@ impl Revoke {
 
         // The other hosts know the certificates that another copy of the directory has issued.
         let uses_ssh = self.deploy || History::read(&site)?.has_deployments();
+        // A host that does not respond is ignored here.
         let (stamps, _) = if uses_ssh { ssh::read_stamps(&others) } else { Default::default() };
         terminal::end_progress();
         stamps.learn_certificates(&site)?;
@@ -259,6 +274,7 @@ impl Revoke {
         // The record also covers a host whose directory was deleted, and the directory a record that is out of date.
         let mut serials = signer.issued_to(&self.host)?;
         let lost = site.hosts()?.into_iter().find(|host| host.name == self.host);
+        // A host whose directory is gone may have had a node.
         let had_node = lost.as_ref().is_none_or(|host| host.has(Part::Node));
         if let Some(host) = &lost {
             serials.extend(certificates::current_serials(host)?);
@@ -292,6 +308,7 @@ impl Revoke {
         }
 
         // This comes after the revocation, because `deploy --overwrite-newer` must then skip the lost host.
+        // If no host has reported a stamp, the brokers' certificates are the only evidence.
         let is_newest = if stamps.0.values().any(Option::is_some) {
             stamps.require_newest(&site)
         } else {
@@ -307,7 +324,8 @@ impl Revoke {
             _ => format!("revoked {} of {}", counted(count, "certificate"), self.host),
         });
         report.set("revoked", count);
-        deploy_or_advise(&site, self.deploy.then(|| Options::for_revocation(None)), &mut report)?;
+        let first_host = None;
+        deploy_or_advise(&site, self.deploy.then(|| Options::for_revocation(first_host)), &mut report)?;
         Ok(report)
     }
 }

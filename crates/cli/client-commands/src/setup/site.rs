@@ -53,9 +53,11 @@ impl Site {
 
         files::create_private_directory(directory)?;
         let lock = files::lock(&directory.join(".lock"))?;
+        // Collecting the components removes a trailing slash.
         Ok(Site { directory: directory.components().collect(), name, _lock: lock })
     }
 
+    /// Opens and locks a directory that `init` has written.
     pub(super) fn open(directory: &Path) -> Result<Site, Failure> {
         if !directory.join(PRIVATE).is_dir() {
             return Err(Failure::new(format!(
@@ -89,6 +91,7 @@ impl Site {
                 hosts.push(Host::read(&directory, &name)?);
             }
         }
+        // A host with only a worker has no node id, so it comes last.
         hosts.sort_by_key(|host| host.node_id().unwrap_or(i32::MAX));
 
         let nodes: Vec<&Host> = hosts.iter().filter(|host| host.has(Part::Node)).collect();

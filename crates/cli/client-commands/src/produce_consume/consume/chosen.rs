@@ -1,4 +1,8 @@
 //! The fields of `--fields` as JSON or CSV, and the warnings of what such a line does not show as it is.
+//!
+//! A *spread* is a field such as `value.*`, which stands for one column for each member of an object. A column's
+//! `source` is its field as the user typed it, and its `name` is the one after `as`, if there is one. `Fields` gives
+//! the values of the columns in one record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +20,17 @@ const MAX_MEMBERS: usize = 2_000;
 const MAX_WARNED_COLUMNS: usize = 5;
 
 pub(super) struct Chosen {
+    /// The columns as the user typed them in `--fields`.
     typed: Vec<Column>,
     /// For each typed column that is a spread, the names of its members.
     members: Vec<Vec<String>>,
     /// The typed columns with each spread replaced by its members.
     columns: Vec<Column>,
+    /// The fields that no record has had so far, which may be misspelt.
     unseen: Unseen,
     /// The fields in the schemas of the values, by the sources of their columns.
     declared: BTreeMap<String, Field>,
+    /// True once the CSV header is printed. The columns are then fixed.
     has_header: bool,
     /// Programs rely on the quotes around the JSON numbers of plain fields. With `*`, `as` or `integer`, only text has
     /// quotes, so that `produce` can tell the two apart.
@@ -35,6 +42,7 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
+    /// Parses the value of `--fields`.
     pub(super) fn parse(text: &str) -> Result<Chosen, Failure> {
         let typed = Column::list(text).map_err(|error| Failure::usage(error).about("--fields"))?;
         if typed.is_empty() {
@@ -43,6 +51,7 @@ impl Chosen {
         let mut chosen = Chosen {
             members: vec![Vec::new(); typed.len()],
             columns: Vec::new(),
+            // A spread names no single field, and a record may have no timestamp, so neither counts as misspelt.
             unseen: Unseen::new(
                 typed.iter().filter(|column| !column.is_spread() && column.source() != "timestamp").cloned().collect(),
             ),
@@ -59,6 +68,7 @@ impl Chosen {
         Ok(chosen)
     }
 
+    /// Whether a column reads the key (`part` 0) or the value (1).
     pub(super) fn reads(&self, part: usize) -> bool {
         self.typed.iter().any(|column| column.reads(part))
     }
@@ -70,6 +80,7 @@ impl Chosen {
     /// Gives `value.*` the fields of a schema in their order, also those that a Protobuf record leaves out.
     pub(super) fn declare(&mut self, table: &Table) {
         let Some(index) = self.typed.iter().position(|column| column.source() == "value.*") else { return };
+        // Names such as `@type` and `@unknown` are not in the schema. The Protobuf decoder adds them to some records.
         for field in table.fields().iter().filter(|field| !field.name.starts_with('@')) {
             let known = &mut self.members[index];
             if !self.has_header && known.len() < MAX_MEMBERS && !known.contains(&field.name) {
@@ -81,6 +92,7 @@ impl Chosen {
     }
 
     /// Adds a column for each member that is new.
+    /// Fails if the header is already printed, or if the spread has `MAX_MEMBERS` columns.
     pub(super) fn learn(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<(), Failure> {
         let mut has_grown = false;
         for (column, known) in self.typed.iter().zip(&mut self.members).filter(|(column, _)| column.is_spread()) {
@@ -93,7 +105,9 @@ impl Chosen {
                     continue;
                 }
                 if self.has_header || known.len() >= MAX_MEMBERS {
-                    let member = column.member(&name, true);
+                    // The message names the member by its whole path.
+                    let is_qualified = true;
+                    let member = column.member(&name, is_qualified);
                     return Err(Failure::new(terminal::visible(&format!(
                         "offset {} of {} has {}, for which the CSV has no column left; list the fields instead of {}, or \
                          omit --csv",
@@ -113,6 +127,8 @@ impl Chosen {
         Ok(())
     }
 
+    /// Rebuilds `columns` from the typed columns and the known members. A member whose name another column has taken
+    /// gets its whole path as its name, such as `value.key`.
     fn expand(&mut self) {
         let mut taken: BTreeSet<&str> = self.typed.iter().map(Column::name).collect();
         self.columns.clear();
@@ -131,11 +147,14 @@ impl Chosen {
         }
         // A spreadsheet needs the mark, and a program behind a pipe would take it as part of the first name.
         let mark = if self.is_file { csv::BYTE_ORDER_MARK } else { "" };
+        // `guarded` quotes a name and puts an apostrophe before a formula. Its flag, whether it has added one, is not
+        // needed.
         let quote =
             |column: &Column| if self.is_file { csv::guarded(column.name()).0 } else { csv::quoted(column.name()) };
         format!("{mark}{}\n", self.columns.iter().map(quote).collect::<Vec<_>>().join(","))
     }
 
+    /// The record as one line of JSON. There is no header to keep to, so a spread has the members of this record.
     pub(super) fn json(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> String {
         let names =
             |column: &Column| column.is_spread().then(|| fields.member_names(column)).flatten().unwrap_or_default();
@@ -153,6 +172,7 @@ impl Chosen {
         self.learn(record, fields)?;
         self.observe(record, fields);
         let row = self.header();
+        // The columns are moved out for a moment, because `cell` needs `self` mutably for its warnings.
         let columns = std::mem::take(&mut self.columns);
         let cells: Vec<String> =
             columns.iter().map(|column| self.cell(record, column, self.unambiguous(column, fields))).collect();
@@ -160,7 +180,9 @@ impl Chosen {
         if cells != [""] {
             return Ok(row + &cells.join(",") + "\n");
         }
-        // `""` would be loaded as empty text. PostgreSQL also writes an empty line.
+
+        // The only column is null or missing. If its field is optional text, `""` would be loaded as empty text, so the
+        // line stays empty, as in PostgreSQL's exports.
         if self
             .declared
             .get(self.columns[0].source())
@@ -171,7 +193,7 @@ impl Chosen {
             });
             return Ok(row + "\n");
         }
-        // Readers skip an empty line.
+        // Any other null is written as `""`, because programs that read CSV skip an empty line.
         self.warn("nulls", &self.columns[0].clone(), record, &|| {
             "has null, which a single column shows as empty text; add a field such as offset".to_owned()
         });
@@ -182,13 +204,16 @@ impl Chosen {
     fn unambiguous<'f>(&self, column: &Column, fields: &'f Fields<'_>) -> Cell<'f> {
         let cell = fields.typed_cell(column);
         let Some(field) = self.declared.get(column.source()) else { return cell };
+        // Whether the field is an Avro union with a string branch.
         let is_union =
             field.types.iter().any(|kind| matches!(kind, Type::Branch(all) if all.iter().any(|name| name == "string")));
+        // `Cell::Text` also holds the JSON of arrays and objects, so only the JSON form shows a real string.
         let is_string = || {
             let object = fields.json(std::slice::from_ref(column));
             record_filter::members(object.as_bytes())
                 .is_some_and(|all| all.iter().all(|(_, json)| json.starts_with(b"\"")))
         };
+        // A tombstone has no members, and must not get the defaults.
         let has_members =
             || self.typed.iter().any(|column| column.source() == "value.*" && fields.member_names(column).is_some());
         match (cell, &field.default) {
@@ -200,6 +225,7 @@ impl Chosen {
                     Err(_) => Cell::Literal(default.clone().into()),
                 }
             }
+            // `produce` would read this string as an array or an object, so the cell names the branch of the union.
             (Cell::Text(text), _) if is_union && text.trim_start().starts_with(['{', '[']) && is_string() => {
                 Cell::Text(format!(r#"{{"string":{}}}"#, quoted(&text)).into())
             }
@@ -208,27 +234,33 @@ impl Chosen {
     }
 
     /// The digits of a time's fraction. pandas needs one width for a column.
+    /// `None` unless the schema declares the column as a time with a fraction.
     fn time_digits(&self, column: &Column) -> Option<usize> {
         let [Type::Time(kind)] = &self.declared.get(column.source())?.types[..] else { return None };
         kind.digits()
     }
 
+    /// The CSV text of one cell. It warns if a spreadsheet would run the cell as a formula, or change its value.
     fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
         let is_whole = ["key", "value"].contains(&column.source());
+        // `written` is the cell with its quotes, `text` is its content, and `is_changed` says whether a spreadsheet
+        // would show something else.
         let (written, text, is_changed) = match cell {
             Cell::Missing | Cell::Null => return String::new(),
             Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
             Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|digits| padded(&text, digits)) => {
                 return csv::quoted(&time);
             }
-            // `produce` would decode it.
+            // This text looks like `{"base64": …}`, which `produce` would decode. Encoding it once more preserves it.
             Cell::Text(text) if is_whole && json::base64_bytes(&text).is_some() => {
                 return csv::quoted(&content::as_base64(text.as_bytes()).to_string());
             }
+            // A literal is a number or a boolean. Only those in the key (0) or the value (1) get quotes.
             Cell::Literal(text) if self.quotes_numbers && (column.reads(0) || column.reads(1)) => {
                 (csv::quoted(&text), text.clone(), csv::loses_digits(&text))
             }
             Cell::Literal(text) => (text.to_string(), text.clone(), csv::loses_digits(&text)),
+            // The flag of `guarded` is true if it has put an apostrophe before a formula.
             Cell::Text(text) => match csv::guarded(&text) {
                 (cell, true) if self.is_file => {
                     self.warn("formulas", column, record, &|| {
@@ -250,6 +282,7 @@ impl Chosen {
                 (cell, false) => (cell, text.clone(), csv::is_changed_by_spreadsheets(&text)),
             },
         };
+        // Output on a terminal does not reach a spreadsheet.
         if is_changed && !terminal::is_displayed() {
             self.warn("values that a spreadsheet changes", column, record, &|| {
                 let text = config::text::excerpt(&*text);
@@ -263,9 +296,11 @@ impl Chosen {
     fn observe(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) {
         self.unseen.observe(fields);
 
+        // The columns are moved out for a moment, because `warn` needs `self` mutably.
         let typed = std::mem::take(&mut self.typed);
         for column in &typed {
             let source = column.source().trim_end_matches(".*");
+            // These sources are a whole key, value or header, and not a path within one.
             let is_bytes = ["key", "value"].contains(&source) || source.starts_with("header");
             if column.is_spread() && is_bytes && fields.member_names(column).is_none() {
                 self.warn("values without members", column, record, &|| {
@@ -280,6 +315,8 @@ impl Chosen {
         self.typed = typed;
     }
 
+    /// Prints a warning once for each kind and column. `message` continues a sentence that starts with the column's
+    /// name. Beyond `MAX_WARNED_COLUMNS`, the column is only recorded for `finish`.
     fn warn(&mut self, kind: &'static str, column: &Column, record: &ConsumerRecord, message: &dyn Fn() -> String) {
         if self.warned.insert((kind, column.name().to_owned()))
             && self.warned.iter().filter(|(warned, _)| *warned == kind).count() <= MAX_WARNED_COLUMNS
@@ -313,5 +350,6 @@ fn padded(text: &str, digits: usize) -> Option<String> {
 
 /// Whether the bytes look like those of Kafka's integer serializers. Text in another encoding does not start like this.
 pub(super) fn is_integer(bytes: &[u8]) -> bool {
+    // Small integers start with a zero or another control byte, and small negative ones with 0xff.
     content::binary_integer(bytes).is_some() && !(b' '..0xff).contains(&bytes[0])
 }

@@ -26,6 +26,7 @@ pub(super) struct Held {
     bytes: usize,
 }
 
+/// The last record of a key in one partition.
 struct Last {
     partition: i32,
     timestamp_ms: i64,
@@ -35,10 +36,13 @@ struct Last {
 
 impl Held {
     /// `None` if records can be printed as they arrive.
+    /// `is_state` is `--current`, `newest` is the count of `--last` with `--key`, and `is_sorted` is `--sort`.
     pub(super) fn new(is_state: bool, newest: Option<usize>, is_sorted: bool) -> Option<Held> {
         (is_state || newest.is_some() || is_sorted).then(|| Held { is_state, newest, is_sorted, ..Held::default() })
     }
 
+    /// Takes the next record that was read. `is_match` says whether the filter accepts it. Fails if the held records
+    /// exceed `MAX_HELD_BYTES`.
     pub(super) fn add(&mut self, record: &ConsumerRecord, is_match: bool) -> Result<(), Failure> {
         if self.is_state {
             self.replace(record, is_match);
@@ -54,24 +58,27 @@ impl Held {
         Ok(())
     }
 
+    /// For `--current`: makes the record the last one of its key in its partition.
     fn replace(&mut self, record: &ConsumerRecord, is_match: bool) {
         let Some(key) = &record.key else {
             self.without_key += 1;
             return;
         };
-        let all = self.keys.entry((record.partition.topic.clone(), Bytes::copy_from_slice(key))).or_default();
-        let weight = |last: &Last| size_of::<Last>() + key.len() + last.record.as_ref().map_or(0, size);
-        if let Some(index) = all.iter().position(|last| last.partition == record.partition.partition) {
-            self.bytes -= weight(&all.remove(index));
+        let lasts = self.keys.entry((record.partition.topic.clone(), Bytes::copy_from_slice(key))).or_default();
+        let held_bytes = |last: &Last| size_of::<Last>() + key.len() + last.record.as_ref().map_or(0, size);
+        if let Some(index) = lasts.iter().position(|last| last.partition == record.partition.partition) {
+            self.bytes -= held_bytes(&lasts.remove(index));
         }
         let shown = (is_match && record.value.is_some()).then(|| detached(record));
         let last = Last { partition: record.partition.partition, timestamp_ms: record.timestamp_ms, record: shown };
-        self.bytes += weight(&last);
-        all.reserve_exact(1);
-        all.push(last);
+        self.bytes += held_bytes(&last);
+        // Most keys are in one partition, and `push` alone would allocate room for four entries.
+        lasts.reserve_exact(1);
+        lasts.push(last);
     }
 
     /// Within a partition, the offset decides which record is newer. Between partitions, the timestamp does.
+    /// Returns the records to print, in their order.
     pub(super) fn finish(mut self) -> Vec<ConsumerRecord> {
         if self.without_key > 0 {
             terminal::warn(&format!("--current leaves out {} without a key", counted(self.without_key, "record")));
@@ -85,11 +92,14 @@ impl Held {
             terminal::warn("a key's newest records in two partitions have the same time; the higher partition counts");
         }
 
+        // A key is left out if its newest record is a tombstone or does not match the filter.
         let newest = |all: Vec<Last>| all.into_iter().max_by_key(|last| (last.timestamp_ms, last.partition))?.record;
         let mut records: Vec<ConsumerRecord> = self.keys.into_values().filter_map(newest).collect();
         match self.newest {
             None => records.extend(self.partitions.into_values().flatten()),
             Some(count) => {
+                // The partitions are merged from their ends, newest first, and each topic keeps its first `count` of
+                // those.
                 let mut taken: BTreeMap<Arc<str>, usize> = BTreeMap::new();
                 let last_time = |records: &&mut Vec<ConsumerRecord>| records.last().map(|record| record.timestamp_ms);
                 while let Some(record) = self.partitions.values_mut().max_by_key(last_time).and_then(Vec::pop) {
@@ -110,6 +120,7 @@ impl Held {
     }
 }
 
+/// The approximate memory that a held record takes, in bytes.
 fn size(record: &ConsumerRecord) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|header| size_of::<Header>() + header.key.len() + length(&header.value));

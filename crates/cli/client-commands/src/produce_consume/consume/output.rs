@@ -25,11 +25,15 @@ pub(super) enum Form {
 
 pub(super) struct Printer {
     form: Form,
+    /// Turns keys and values that have a schema into JSON.
     decoding: Decoding,
 }
 
 impl Printer {
+    /// With `is_raw`, which is `--raw`, nothing is decoded.
     pub(super) fn new(form: Form, settings: &Settings, is_raw: bool) -> Result<Printer, Failure> {
+        // `printed` says whether the form shows the key (0) and the value (1), since only those need decoding. The
+        // purpose decides whether a registry that the user has not named may decode for a pipe.
         let (printed, purpose) = match &form {
             Form::Template(template) => (template.prints(), Purpose::Records),
             Form::Json => ([true; 2], Purpose::Records),
@@ -41,6 +45,7 @@ impl Printer {
     }
 
     /// Whether the header of a CSV file depends on the records.
+    /// It does with a spread, a field such as `value.*`. A *survey* is a first pass that collects its members.
     pub(super) fn needs_survey(&self) -> bool {
         matches!(&self.form, Form::Csv(chosen) if chosen.has_spread())
     }
@@ -49,13 +54,16 @@ impl Printer {
     pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
         let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
         let [key, value] = self.decoding.decode(record).await?;
+        // `new_table` has the schema's fields if the previous value had another schema.
         if let Some(table) = value.new_table() {
             chosen.declare(&table);
         }
+        // `or` gives the decoded JSON, or else the record's own bytes.
         chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
     }
 
     /// Prints the first line of a CSV file, unless that has to wait for the members of the first record.
+    /// `is_surveyed` says that the members of all records are known.
     pub(super) fn print_header(&mut self, is_surveyed: bool) -> Result<(), Failure> {
         match &mut self.form {
             Form::Csv(chosen) if is_surveyed || !chosen.has_spread() => {
@@ -65,12 +73,14 @@ impl Printer {
         }
     }
 
+    /// Prints the warnings that need all records, such as that of a field which none of them had.
     pub(super) fn finish(&self) {
         if let Form::JsonFields(chosen) | Form::Csv(chosen) = &self.form {
             chosen.finish();
         }
     }
 
+    /// Appends the record to `output` in the chosen form. `delivery_count` is present only in a share group.
     pub(super) async fn print(
         &mut self,
         record: &ConsumerRecord,
@@ -78,9 +88,12 @@ impl Printer {
         output: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let decoded @ [key, value] = self.decoding.decode(record).await?;
+        // Each part is its decoded JSON, or else the record's own bytes.
         let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
         match &mut self.form {
             Form::Template(template) => {
+                // A terminal gets control characters escaped, and a pipe or a file gets the exact bytes.
+                // `terminal::json` and `terminal::data` make the same distinction.
                 let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
                 template.render(record, parts, output, append);
             }
@@ -121,6 +134,8 @@ fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut 
     output.extend_from_slice(if record.headers.is_empty() { b"\n" } else { b"]\n" });
 }
 
+/// Appends bytes that look like a binary integer as a number with its width, such as `7 (int32)`, and others as escaped
+/// text.
 fn append(output: &mut Vec<u8>, bytes: &[u8]) {
     match content::integer(bytes).filter(|_| chosen::is_integer(bytes)) {
         Some(integer) => output.extend_from_slice(format!("{integer} (int{})", 8 * bytes.len()).as_bytes()),

@@ -12,6 +12,7 @@ use crate::topics::patterns::{is_pattern, matching, no_match};
 pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
     for argument in arguments.iter().filter(|argument| !is_pattern(argument)) {
         let Err(error) = types::validate_topic_name(argument) else { continue };
+        // A `%` suggests a format string: in kcat, `-f` takes one.
         let advice = if argument.contains('%') {
             "-f means --follow here, and the output format is --format".to_owned()
         } else if argument.contains(['*', '|', '[']) {
@@ -25,6 +26,7 @@ pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
 }
 
 /// Replaces each pattern by the topics that it matches.
+/// Fails if a pattern matches no topic.
 pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<String>, Failure> {
     if !arguments.iter().any(|argument| is_pattern(argument)) {
         return Ok(arguments.to_vec());

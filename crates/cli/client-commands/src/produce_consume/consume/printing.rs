@@ -14,12 +14,14 @@ use super::output::Printer;
 use super::{Consume, Selector, show_progress};
 use crate::produce_consume::reading::{self, Ends, Outcome};
 
+/// Held records are written to standard output in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
 /// A transaction's marker is written a moment after its commit, and most transactions are short.
 const STABLE_POLL: Duration = Duration::from_millis(100);
 const MAX_STABLE_POLLS: u32 = 20;
 
 impl Consume {
+    /// Prints the selected records, in the passes that the flags need. With a group, it also commits their offsets.
     pub(super) async fn print_all(
         &self,
         consumer: Consumer,
@@ -28,18 +30,24 @@ impl Consume {
         printer: &mut Printer,
     ) -> Result<Outcome, Failure> {
         let commits = self.group_to_join(&config).is_some();
+        // A lookup is a command that filters, sorts or formats records. It reads only committed ones by default.
         if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() {
             let wait = await_open_transactions(consumer.admin().clone(), self.partitions(consumer.admin()).await?);
-            // A follower would miss the records that arrive during the wait.
+            // With `--follow`, the command would miss the records that arrive during the wait, so it waits in the
+            // background.
             if self.follow { drop(tokio::spawn(wait)) } else { wait.await }
         }
+        // `ends` says where the reading stops.
         let (consumer, mut ends) = self.begin(consumer, config.clone(), selector).await?;
 
-        // A key moves to another partition when the topic grows.
+        // A key moves to another partition when the topic grows, so its newest records are chosen across all
+        // partitions.
         let newest = self.last.filter(|_| self.key.is_some() && !self.follow);
         if let Some(held) = Held::new(self.current, newest, self.sort) {
             return print_held(consumer, ends, held, selector, printer).await;
         }
+
+        // A survey is a first pass that collects the CSV columns of `value.*`. A group or `--follow` cannot read twice.
         let is_surveyed = printer.needs_survey() && !commits && !self.follow;
         if is_surveyed {
             // Both passes end at the same offsets.
@@ -52,13 +60,15 @@ impl Consume {
         printer.print_header(is_surveyed)?;
         let is_filtered = self.is_filtered();
         let mut count = 0;
+        // The closure returns whether it has printed the record. With a filter, the selector shows the progress.
         reading::run_selected(consumer, ends, commits, async |record, output| {
             if !is_filtered {
                 show_progress(&mut count);
             } else if !selector.accepts(record).await? {
                 return Ok(false);
             }
-            printer.print(record, None, output).await.map(|()| true)
+            let delivery_count = None;
+            printer.print(record, delivery_count, output).await.map(|()| true)
         })
         .await
     }
@@ -77,11 +87,13 @@ async fn survey(
     for (partition, position) in consumer.positions() {
         surveyor.seek(&partition, position.offset)?;
     }
-    let outcome = reading::run_selected(surveyor, ends, false, async |record, _| {
+    let commits = false;
+    let outcome = reading::run_selected(surveyor, ends, commits, async |record, _| {
         let is_match = selector.accepts(record).await?;
         if is_match {
             printer.survey(record).await?;
         }
+        // Matches count toward `--count` as in the printing pass, so both passes see the same records.
         Ok(is_match)
     });
     complete(outcome.await?)?;
@@ -89,6 +101,7 @@ async fn survey(
     Ok(())
 }
 
+/// Reads all records into `held`, which sorts them or keeps the newest ones, and then prints its result.
 async fn print_held(
     consumer: Consumer,
     mut ends: Ends,
@@ -96,8 +109,11 @@ async fn print_held(
     selector: &mut Selector,
     printer: &mut Printer,
 ) -> Result<Outcome, Failure> {
+    // `--count` limits the result, and not the reading.
     let count = ends.count.take().map_or(usize::MAX, |count| count as usize);
-    let outcome = reading::run_selected(consumer, ends, false, async |record, _| {
+    let commits = false;
+    let outcome = reading::run_selected(consumer, ends, commits, async |record, _| {
+        // `false` reports that the record was not printed.
         held.add(record, selector.accepts(record).await?).map(|()| false)
     });
     let outcome = complete(outcome.await?)?;
@@ -109,18 +125,22 @@ async fn print_held(
         }
     }
 
-    printer.print_header(true)?;
+    let is_surveyed = true;
+    printer.print_header(is_surveyed)?;
+    // `stop.asked()` completes on Ctrl-C or SIGTERM.
     let mut stop = Stop::new()?;
     let mut output = Vec::new();
+    let delivery_count = None;
     for (number, record) in (1..).zip(&records) {
-        printer.print(record, None, &mut output).await?;
+        printer.print(record, delivery_count, &mut output).await?;
         if output.len() >= WRITE_BYTES || number == records.len() {
-            let is_read = tokio::select! {
+            // The write returns false if the reader of the pipe has closed it.
+            let has_reader = tokio::select! {
                 biased;
                 () = stop.asked() => return Ok(Outcome { is_interrupted: true, ..outcome }),
-                is_read = reading::write(std::mem::take(&mut output)) => is_read?,
+                has_reader = reading::write(std::mem::take(&mut output)) => has_reader?,
             };
-            if !is_read {
+            if !has_reader {
                 break;
             }
         }
@@ -128,17 +148,20 @@ async fn print_held(
     Ok(outcome)
 }
 
-/// A part of the records would give a wrong result.
+/// Fails if the reading was interrupted, because a part of the records would give a wrong result.
 fn complete(outcome: Outcome) -> Result<Outcome, Failure> {
     if outcome.is_interrupted { Err(Failure::new("interrupted before all records were read")) } else { Ok(outcome) }
 }
 
 /// An open transaction hides all later records of its partition. This waits a moment for it, and then warns.
 async fn await_open_transactions(admin: Admin, partitions: Vec<TopicPartition>) {
-    let written = end_offsets(&admin, partitions, IsolationLevel::ReadUncommitted).await;
+    // The wait ends when each last stable offset has reached the high watermark that is read here.
+    let high_watermarks = end_offsets(&admin, partitions, IsolationLevel::ReadUncommitted).await;
     for attempt in 1.. {
-        let stable = end_offsets(&admin, written.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
-        let hidden = stable.iter().find(|(partition, end)| written.get(partition).is_some_and(|offset| offset > end));
+        let stable =
+            end_offsets(&admin, high_watermarks.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
+        let hidden =
+            stable.iter().find(|(partition, end)| high_watermarks.get(partition).is_some_and(|offset| offset > end));
         let Some((partition, offset)) = hidden else { return };
         if attempt == MAX_STABLE_POLLS {
             return terminal::warn(&format!(

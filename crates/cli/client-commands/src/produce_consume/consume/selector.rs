@@ -13,8 +13,10 @@ use crate::produce_consume::registry::Decoding;
 
 pub(in crate::produce_consume) struct Selector {
     filter: Filter,
-    /// It is apart from that of the output, which a pipe may get undecoded.
+    /// Turns keys and values that have a schema into JSON. The output has its own, because a pipe may get them
+    /// undecoded.
     decoding: Decoding,
+    /// The filter's paths that no record has had so far, which may be misspelt.
     unseen: Unseen,
     /// True until the warning that a missing member does not equal null.
     may_miss_nulls: bool,
@@ -37,8 +39,10 @@ pub(super) fn filter(expressions: &[String], key: Option<&str>) -> Result<Filter
 }
 
 impl Selector {
+    /// `is_raw` is `--raw`.
     pub(super) fn new(filter: Filter, settings: &Settings, is_raw: bool) -> Result<Selector, Failure> {
         // A path selects nothing in the wire format, so it needs decoding even if the output is raw.
+        // Part 0 is the key, and part 1 is the value.
         let is_decoded =
             |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|path| path.reads(part)));
         let decoding = Decoding::new(settings, [0, 1].map(is_decoded), Purpose::Filter)?;
@@ -47,13 +51,16 @@ impl Selector {
         Ok(Selector { filter, decoding, unseen, may_miss_nulls, read: 0, matched: 0, shows_progress: true })
     }
 
+    /// Whether the record matches the filter. It also counts the record, and shows the progress.
     pub(in crate::produce_consume) async fn accepts(&mut self, record: &ConsumerRecord) -> Result<bool, Failure> {
         if self.filter.is_empty() {
             return Ok(true);
         }
         let [key, value] = self.decoding.decode(record).await?;
+        // Each part is its decoded JSON, or else the record's own bytes.
         let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
         let is_match = self.filter.accepts(record, parts);
+
         let fields = Fields::new(record, parts);
         self.unseen.observe(&fields);
         if self.may_miss_nulls
@@ -66,6 +73,7 @@ impl Selector {
         self.read += 1;
         self.matched += u64::from(is_match);
 
+        // From the first match on, records may appear on the same terminal as the progress line.
         if is_match && self.matched == 1 && !terminal::output_is_file() {
             self.end_progress();
         }
@@ -75,6 +83,7 @@ impl Selector {
         Ok(is_match)
     }
 
+    /// Stops showing the progress, and erases its line. The first line appears after `PROGRESS` records.
     pub(super) fn end_progress(&mut self) {
         if std::mem::take(&mut self.shows_progress) && self.read >= PROGRESS {
             terminal::end_progress();
@@ -88,7 +97,7 @@ impl Selector {
         self.matched = 0;
     }
 
-    /// An empty output could also mean an empty topic.
+    /// Warns of paths that no record had, and says if nothing matched. An empty output could also mean an empty topic.
     pub(super) fn note_if_none_matched(&self) {
         self.unseen.warn("record that the filter has read");
         if self.read > 0 && self.matched == 0 {

@@ -16,6 +16,7 @@ use crate::produce_consume::sharing::{self, Acknowledgement};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consume {
+    /// Reads as a member of a share group. `print` appends a record to the output, and returns how to acknowledge it.
     pub(super) async fn read_shared(
         &self,
         settings: &Settings,
@@ -25,9 +26,12 @@ impl Consume {
         let admin = settings.admin(config.client.clone())?;
         let group = config.group_id.clone();
         let partitions = self.partitions(&admin).await?;
+        // A group that has no lag in any partition counts as new.
         let is_new = lags(&admin, &group, &partitions).await.iter().all(Option::is_none);
         let mut consumer = ShareConsumer::new(config)?;
         consumer.subscribe(&self.topics);
+        // This runs after each empty poll, with the time since the last record or change of the assignment. `true` ends
+        // the command.
         let is_idle = async |consumer: &ShareConsumer, idle: Duration| {
             if self.follow {
                 Ok(false)
@@ -43,6 +47,7 @@ impl Consume {
                 )))
             }
         };
+
         let outcome = sharing::run(consumer, self.count, is_idle, print).await?;
         if is_new && outcome.idle && outcome.printed == 0 {
             terminal::warn(
@@ -53,6 +58,7 @@ impl Consume {
         Ok(outcome)
     }
 
+    /// The share consumer's configuration. Fails for flags that only the group's own configuration can express.
     fn share_config(&self, settings: &Settings) -> Result<ShareConsumerConfig, Failure> {
         if self.from.is_some() || self.committed {
             return Err(Failure::usage(
@@ -71,6 +77,7 @@ impl Consume {
         }
         if self.count.is_some() {
             // A record that is acquired and not printed loses one of its delivery attempts.
+            // `record_limit` keeps the broker from acquiring whole batches beyond the requested number of records.
             default(&mut pairs, "share.acquire.mode", "record_limit");
         }
         let (config, warnings) =
@@ -81,6 +88,7 @@ impl Consume {
 }
 
 /// The group's lag in each partition, if it is known.
+/// If the request fails or takes longer than `IDLE_TIMEOUT`, none is known.
 async fn lags(admin: &Admin, group: &str, partitions: &[TopicPartition]) -> Vec<Option<i64>> {
     let offsets = admin.within(IDLE_TIMEOUT).list_share_group_offsets(group).await.unwrap_or_default();
     partitions.iter().map(|partition| offsets.get(partition)?.as_ref().ok()?.lag).collect()

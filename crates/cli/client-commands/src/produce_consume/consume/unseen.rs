@@ -8,7 +8,9 @@ use record_filter::{Cell, Column, Fields};
 const SAMPLED_RECORDS: u64 = 20;
 
 pub(super) struct Unseen {
+    /// The columns that no observed record has had so far.
     columns: Vec<Column>,
+    /// The fields that the first records have, from which the warning suggests one.
     known_paths: BTreeSet<String>,
     records: u64,
 }
@@ -18,6 +20,7 @@ impl Unseen {
         Unseen { columns, known_paths: BTreeSet::new(), records: 0 }
     }
 
+    /// Removes the columns that this record has from the unseen ones.
     pub(super) fn observe(&mut self, fields: &Fields<'_>) {
         self.records += 1;
         self.columns.retain(|column| fields.typed_cell(column) == Cell::Missing);
@@ -28,7 +31,10 @@ impl Unseen {
 
     /// `records` names those that were observed, in the singular.
     pub(super) fn warn(&self, records: &str) {
+        // A path that differs only in case and punctuation is the best suggestion. The next best is one within a few
+        // edits.
         let letters = |path: &str| path.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "");
+        // Without any record, nothing shows that a field is misspelt.
         let names: BTreeSet<&str> = self.columns.iter().filter(|_| self.records > 0).map(Column::source).collect();
         for name in names {
             let known = || self.known_paths.iter().map(String::as_str);

@@ -19,20 +19,24 @@ const MAX_LINES_ABOVE_HEADER: usize = 1_000;
 
 impl CsvRows<'_> {
     /// Finds the delimiter, and drops the lines above the header: `sep=`, and a title.
+    /// The lines that it has read and not dropped go back to `lines.ahead`, so the next line read is the header.
     pub(super) fn skip_to_header(&mut self) -> io::Result<()> {
-        let mut named = None;
+        let mut named_delimiter = None;
+        // The lines before the header, with their numbers. They are a title, or else the rows of a file with one
+        // column.
         let mut above: Vec<(u64, String)> = Vec::new();
         // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
         let mut is_title = false;
-        let mut titles = 0;
+        let mut one_cell_lines = 0;
 
-        while (titles < MAX_TITLE_LINES || above.iter().all(|(_, text)| text.starts_with('#')))
+        // The first line with several cells is the header. Comment lines with `#` may exceed the limit for a title.
+        while (one_cell_lines < MAX_TITLE_LINES || above.iter().all(|(_, text)| text.starts_with('#')))
             && above.len() < MAX_LINES_ABOVE_HEADER
             && let Some((line, text)) = self.lines.next()?
         {
             let content = text.trim_end_matches(['\n', '\r']);
             if let Some(delimiter) = csv::named_delimiter(content.trim_matches('"')).filter(|_| line == 1) {
-                named = Some(delimiter);
+                named_delimiter = Some(delimiter);
                 continue;
             }
 
@@ -40,29 +44,32 @@ impl CsvRows<'_> {
             if above.is_empty() && content.starts_with('"') && content.matches('"').count() % 2 == 1 {
                 let mut text = text;
                 self.add_lines_up_to_quote(line, &mut text)?;
+                // The joined lines are put back, so that the next round examines them as one.
                 self.lines.ahead.push_back((line, text));
                 continue;
             }
 
-            let used = DELIMITERS.into_iter().max_by_key(|delimiter| csv::count_delimiters(content, *delimiter));
-            let delimiter = named.or(used).unwrap_or(',');
+            let most_frequent =
+                DELIMITERS.into_iter().max_by_key(|delimiter| csv::count_delimiters(content, *delimiter));
+            let delimiter = named_delimiter.or(most_frequent).unwrap_or(',');
             // A line that cannot be split alone starts a header with a line break in a name.
-            let cells = split(content, delimiter, true).map(|cells| match &cells[..] {
+            // The result is the number of cells that have text. `true` trims the spaces around each cell.
+            let filled_cells = split(content, delimiter, true).map(|cells| match &cells[..] {
                 // The header of one series, whose index has no name.
                 [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
                 _ => cells.iter().filter(|cell| !cell.text.is_empty()).count(),
             });
 
-            match cells {
+            match filled_cells {
                 Ok(0) => {
                     is_title = true;
                     // In a file with one column, it is a row.
-                    if titles > 0 {
+                    if one_cell_lines > 0 {
                         above.push((line, text));
                     }
                 }
                 Ok(1) => {
-                    titles += 1;
+                    one_cell_lines += 1;
                     is_title = content.ends_with(delimiter) || content.starts_with('#');
                     above.push((line, text));
                 }
@@ -71,8 +78,9 @@ impl CsvRows<'_> {
                     above.push((line, text));
                     break;
                 }
+                // This is the header.
                 _ => {
-                    if named.is_none() && delimiter == ',' && csv::count_delimiters(content, ';') > 0 {
+                    if named_delimiter.is_none() && delimiter == ',' && csv::count_delimiters(content, ';') > 0 {
                         let advice = "the header is split at its commas, but also has semicolons; a first line `sep=;` \
                                       selects those";
                         (self.lines.warn)(line, advice);
@@ -84,11 +92,14 @@ impl CsvRows<'_> {
             }
         }
 
-        self.delimiter = named.unwrap_or(',');
+        // No line has several cells, so the file has one column, and all these lines belong to it.
+        self.delimiter = named_delimiter.unwrap_or(',');
         self.lines.ahead.extend(above);
         Ok(())
     }
 
+    /// Accepts the lines `above` the header as a title, with a warning. Fails if they may be the rows of a file with
+    /// one column. `is_title` says that they are set apart from the header as a title is.
     fn skip_title(&self, above: &[(u64, String)], is_title: bool, header_line: u64) -> io::Result<()> {
         let Some((line, text)) = above.first() else { return Ok(()) };
         let text = excerpt(text.trim_end());

@@ -9,11 +9,13 @@ use crate::produce_consume::lines::{Warn, invalid};
 /// The lines of an input with their ends, which a quoted cell keeps.
 pub(super) struct PhysicalLines<'a> {
     input: Box<dyn BufRead + 'a>,
+    /// The maximum length of a line in bytes.
     pub(super) limit: usize,
     charset: Charset,
     pub(super) warn: Warn<'a>,
     /// The lines that the search for the header has put back.
     pub(super) ahead: VecDeque<(u64, String)>,
+    /// The number of the line that was last read from the input.
     pub(super) count: u64,
     /// A terminal reports its end only once.
     has_ended: bool,
@@ -24,6 +26,7 @@ impl<'a> PhysicalLines<'a> {
         PhysicalLines { input, limit, charset, warn, ahead: VecDeque::new(), count: 0, has_ended: false }
     }
 
+    /// The next line with its number, or `None` at the end. LF, CRLF and a lone CR each end a line.
     pub(super) fn next(&mut self) -> io::Result<Option<(u64, String)>> {
         if let Some(line) = self.ahead.pop_front() {
             return Ok(Some(line));
@@ -33,6 +36,7 @@ impl<'a> PhysicalLines<'a> {
         while !self.has_ended && !bytes.ends_with(b"\n") {
             let buffer = self.input.fill_buf()?;
             self.has_ended = buffer.is_empty();
+            // Only the byte after a CR shows whether the line has ended or an LF belongs to it.
             if bytes.ends_with(b"\r") && !buffer.starts_with(b"\n") {
                 break;
             }
@@ -52,9 +56,11 @@ impl<'a> PhysicalLines<'a> {
         if bytes.is_empty() {
             return Ok(None);
         }
+        // These are the signatures of ZIP, which an .xlsx workbook is, and of gzip.
         if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
             return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
         }
+        // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
         let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
         Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
     }

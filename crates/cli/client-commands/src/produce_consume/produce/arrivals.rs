@@ -12,6 +12,7 @@ use crate::produce_consume::positions::Positions;
 /// More than the records between two checkpoints and those in flight together.
 const MAX_CANDIDATES: usize = 50_000;
 
+/// A record of the file that the earlier run may have written. Its `position` is its number in the input.
 struct Candidate {
     position: u64,
     partition: Option<i32>,
@@ -24,11 +25,14 @@ struct Candidate {
 pub(super) struct Arrivals {
     /// The records that were not found yet, by a hash of their content.
     missing: BTreeMap<u64, VecDeque<Candidate>>,
+    /// The number of candidates, including those that were found.
     count: usize,
+    /// The position of the last candidate.
     last_position: u64,
     found: Positions,
     /// The number of the topic's records that were seen.
     pub(super) seen: u64,
+    /// For each lane, the highest position that was found in the topic.
     last_of_lane: BTreeMap<u64, u64>,
 }
 
@@ -46,6 +50,7 @@ impl Arrivals {
     }
 
     /// Takes a record of the topic, which another producer may have written.
+    /// It marks the earliest candidate with the same content as found, if there is one.
     pub(super) fn see(&mut self, record: &ConsumerRecord) {
         self.seen += 1;
         let headers = record.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
@@ -67,6 +72,7 @@ impl Arrivals {
     }
 
     /// True if even the last candidate was found, as after a power failure that has lost the newer checkpoints.
+    /// Records beyond the candidates may then be in the topic too.
     pub(super) fn may_lack_later_ones(&self) -> bool {
         self.count == MAX_CANDIDATES && self.found.contains(self.last_position)
     }
@@ -74,6 +80,8 @@ impl Arrivals {
     /// The positions of the written records. In a compacted topic, these include each one that a later one has replaced.
     pub(super) fn finish(mut self, is_compacted: bool) -> Positions {
         for candidate in self.missing.into_values().flatten().filter(|_| is_compacted) {
+            // A lane is written in order. If a later record of it was found, this one was written and then compacted
+            // away.
             if candidate
                 .lane
                 .and_then(|lane| self.last_of_lane.get(&lane))

@@ -24,11 +24,13 @@ pub(super) struct Checked {
     pub(super) invalid: u64,
     /// The first errors of records, and those that ended the reading of a file.
     errors: Vec<String>,
+    /// True if the reading of a file has ended early.
     has_unread_rest: bool,
 }
 
 /// Checks the files that can be read twice. Without `stop` it is a dry run, which checks all input. That may block, so
 /// a signal keeps its default action.
+/// `records` turns lines into records, and `limits` has the topic's rules for them.
 pub(super) fn run(
     source: &Source,
     reader: &Reader,
@@ -38,22 +40,24 @@ pub(super) fn run(
 ) -> Checked {
     let is_dry_run = stop.is_none();
     let mut checked = Checked::default();
-    let mut is_whole = true;
+    let mut has_read_all = true;
     let mut is_interrupted = false;
 
     for index in 0..source.len() {
         if !is_dry_run && source.path(index).is_none_or(is_stream) {
             // The positions of the records behind a pipe are not known, so none counts as skipped.
             records.skip(Positions::default());
-            is_whole = false;
+            has_read_all = false;
             continue;
         }
 
+        // The closure returns whether to continue.
         let read = reader.read_ahead(source, index, &mut |line| {
             if let Ok(line) = &line {
                 records.warn_of_broken_json(line);
             }
             let error = match line.map(|line| records.next(line)) {
+                // The line is no record, or its record is skipped.
                 Ok(Ok(None)) => return true,
                 Ok(Ok(Some((record, place)))) => limits.check(&record).err().map(|why| records.error(place, &why)),
                 Ok(Err(error)) | Err(Unread::TooLong(error) | Unread::Failed(error)) => Some(error),
@@ -74,14 +78,15 @@ pub(super) fn run(
         }
     }
 
-    if is_whole && checked.errors.is_empty() {
+    // A name of `--skip-column` that no value has counts as misspelt only if every value was read.
+    if has_read_all && checked.errors.is_empty() {
         checked.errors.extend(records.unseen_columns());
     }
     terminal::end_progress();
     checked
 }
 
-/// A missing file is no stream, so that the check reports it.
+/// Whether a path can be read only once, as a pipe can. A missing file is no stream, so that the check reports it.
 pub(super) fn is_stream(path: &Path) -> bool {
     path.metadata().is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
         || path.starts_with("/dev/fd")
@@ -89,6 +94,7 @@ pub(super) fn is_stream(path: &Path) -> bool {
 }
 
 impl Checked {
+    /// Counts one record, with its error if it is invalid.
     fn count(&mut self, error: Option<String>) {
         self.records += 1;
         self.invalid += u64::from(error.is_some());
@@ -98,6 +104,7 @@ impl Checked {
         }
     }
 
+    /// The collected errors, followed by a summary. `None` if the check has passed.
     pub(super) fn failure(&self) -> Option<Failure> {
         if self.errors.is_empty() {
             return None;

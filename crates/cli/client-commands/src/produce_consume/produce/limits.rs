@@ -17,6 +17,7 @@ const OVERHEAD_BYTES: usize = 100;
 /// A limit that the caller may not see is absent, and only the broker checks it.
 pub(super) struct Limits {
     topic: String,
+    /// When these limits were looked up, in milliseconds since 1970.
     pub(super) read_ms: i64,
     max_request_size: usize,
     /// It is absent with compression, because it limits the compressed batch.
@@ -27,9 +28,9 @@ pub(super) struct Limits {
     would_be_created: Option<bool>,
     /// The keys that limit timestamps, with the earliest and the latest time.
     times: [(&'static str, i64); 2],
-    /// Retention deletes older records. It is taken by the one warning.
+    /// Retention deletes records that are older than this time. The warning clears it, so that it is printed once.
     retained_from_ms: Cell<Option<i64>>,
-    /// It is taken by the one warning.
+    /// True if the topic has `LogAppendTime`. The warning clears it, so that it is printed once.
     replaces_times: Cell<bool>,
     /// Why the topic's limits are unknown.
     unknown: Option<String>,
@@ -48,6 +49,7 @@ impl Limits {
             }
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 is_missing = true;
+                // A new topic would get the brokers' defaults, so those of any broker stand in.
                 admin.nodes().await.unwrap_or_default().first().map(|node| ConfigResource::broker(node.id))
             }
             Err(error) => {
@@ -55,6 +57,7 @@ impl Limits {
                 None
             }
         };
+
         let mut entries = Vec::new();
         if let Some(resource) = resource {
             for described in admin.describe_configs([resource], DescribeConfigs::default()).await.into_values() {
@@ -63,14 +66,20 @@ impl Limits {
         }
 
         let exact = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
+        // A broker has most topic keys with the prefix `log.`.
         let value = |key: &str| exact(key).or_else(|| exact(&format!("log.{key}")));
         let number = |key: &str| value(key)?.parse::<i64>().ok();
         let now_ms = Clock::system().now_ms();
+        // With `LogAppendTime`, the broker replaces the timestamps, so neither their bounds nor retention apply to
+        // them.
         let keeps_times = value("message.timestamp.type") == Some("CreateTime");
+        // The key with its bound, which is before now for `sign` -1 and after it for 1. An unknown bound excludes
+        // nothing.
         let time = |key: &'static str, sign: i64| {
             (key, now_ms.saturating_add(sign * number(key).filter(|_| keeps_times).unwrap_or(i64::MAX)))
         };
         let policy = value("cleanup.policy").unwrap_or_default();
+        // A broker's default may be in minutes or hours. A negative value means no limit.
         let retention_ms = number("retention.ms")
             .or_else(|| Some(number("retention.minutes")? * 60_000))
             .or_else(|| Some(number("retention.hours")? * 3_600_000))
@@ -78,6 +87,7 @@ impl Limits {
         let max_message_bytes = number("max.message.bytes").or_else(|| number("message.max.bytes"));
         let would_be_created = is_missing.then(|| exact("auto.create.topics.enable") != Some("false"));
         let new_partitions = number("num.partitions").filter(|_| would_be_created == Some(true));
+
         Limits {
             topic: topic.to_owned(),
             read_ms: now_ms,
@@ -96,6 +106,7 @@ impl Limits {
     }
 
     /// An unreachable cluster is left to the sending, which reports it.
+    /// So a real run warns only if the topic was described and its configuration was not.
     pub(super) fn warn_if_unknown(&self, is_dry_run: bool) {
         if let Some(cause) = self.unknown.as_ref().filter(|_| is_dry_run || self.partitions.is_some()) {
             terminal::warn(&format!("the topic's limits are not checked, which needs DescribeConfigs: {cause}"));
@@ -115,6 +126,8 @@ impl Limits {
         Ok(())
     }
 
+    /// Fails for a record that would be rejected for its partition, its missing key, its timestamp or its size, and as
+    /// `check_expiry` says.
     pub(super) fn check(&self, record: &Outgoing) -> Result<(), String> {
         let topic = &self.topic;
         if let (Some(partition), Some(count)) = (record.partition, self.partitions)
@@ -134,6 +147,7 @@ impl Limits {
                 "the record has no key, and {topic} is compacted; give each record one, as with --key-column or --key-separator"
             ));
         }
+        // -1 means that the record has no timestamp.
         if let Some(time_ms) = record.timestamp_ms.filter(|time_ms| *time_ms >= 0) {
             let [(before_key, earliest), (after_key, latest)] = self.times;
             if time_ms < earliest || time_ms > latest {
@@ -150,6 +164,7 @@ impl Limits {
         self.check_size(record)
     }
 
+    /// Fails if a batch with this record alone exceeds the lower of the producer's and the topic's size limit.
     fn check_size(&self, record: &Outgoing) -> Result<(), String> {
         let (limit, key) = match self.max_message_bytes {
             Some(limit) if limit < self.max_request_size => (limit, "max.message.bytes"),
@@ -157,11 +172,13 @@ impl Limits {
         };
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len) + OVERHEAD_BYTES;
         let of_headers: usize = record.headers.iter().map(|(name, value)| name.len() + length(value)).sum();
+        // The upper bound saves encoding a batch for most records.
         if length(&record.key) + length(&record.value) + of_headers <= limit {
             return Ok(());
         }
 
         let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+        // The base offset and the timestamp, both 0, do not affect the size of a batch with one record.
         let size = BatchBuilder::new(0).append(0, record.key.as_deref(), record.value.as_deref(), &headers).size();
         if size > limit {
             return Err(format!("the record has {size} bytes, which exceeds the limit of {limit} set by `{key}`"));
@@ -169,7 +186,8 @@ impl Limits {
         Ok(())
     }
 
-    /// The user has not chosen the retention of a topic that the records would create, so there it is an error.
+    /// Warns once of a record that is so old that retention would soon delete it. The user has not chosen the retention
+    /// of a topic that the records would create, so there it is an error.
     pub(super) fn check_expiry(&self, timestamp_ms: i64) -> Result<(), String> {
         if self.retained_from_ms.get().is_none_or(|retained_from_ms| timestamp_ms >= retained_from_ms) {
             return Ok(());

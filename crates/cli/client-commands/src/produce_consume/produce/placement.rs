@@ -31,6 +31,7 @@ impl Placement {
         let mut keys = BTreeSet::new();
         // A part of the sample is still evidence.
         let _ = tokio::time::timeout(SAMPLE_TIMEOUT, sample(admin, client, topic, &mut keys)).await;
+        // `partition_for_key` is Murmur2. An empty sample passes too.
         if keys.iter().all(|(key, partition)| partition_for_key(key, partitions) == *partition) {
             return Placement::Murmur2;
         }
@@ -53,6 +54,8 @@ impl Placement {
     }
 }
 
+/// Adds the keys of the topic's first records to `keys`, each with its partition. `None` if the topic ends or a request
+/// fails before the sample is full.
 async fn sample(admin: &Admin, client: &ClientConfig, topic: &str, keys: &mut BTreeSet<(Bytes, i32)>) -> Option<()> {
     let (_, starts) = progress::offsets(admin, topic, OffsetSpec::Earliest).await?;
     let starts = starts.into_iter().map(|(number, start)| (TopicPartition::new(topic, number), start));
@@ -71,6 +74,7 @@ async fn sample(admin: &Admin, client: &ClientConfig, topic: &str, keys: &mut BT
     Some(())
 }
 
+/// The partition of a key in librdkafka: its CRC-32, as in zlib, modulo the number of partitions.
 fn by_crc32(key: &[u8], partitions: usize) -> i32 {
     const POLYNOMIAL: u32 = 0xedb8_8320;
     let mut crc = u32::MAX;

@@ -59,6 +59,7 @@ impl Checkpoint {
         format!("{fields}\n")
     }
 
+    /// `None` for a line that is no checkpoint. `files`, `schemas` and `acknowledged` may be absent.
     fn decode(line: &str) -> Option<Checkpoint> {
         let mut fields: Value = serde_json::from_str(line).ok()?;
         Some(Checkpoint {
@@ -88,25 +89,30 @@ pub(super) struct Progress {
 
 impl Progress {
     /// `None` if there is no writable directory, or if a running command sends the same files.
+    /// The new checkpoint has only the hashes of this run. `earlier` reads the saved one.
     pub(super) fn open(brokers: &[String], topic: &str, files: &[PathBuf]) -> Option<Progress> {
+        // `name` identifies the cluster, the topic and all paths, and names the checkpoint's file. `version` covers the
+        // content.
         let mut name = SipHasher13::new();
         let mut version = SipHasher13::new();
         (brokers, topic).hash(&mut name);
         let of_topic = name;
         let mut listed = Vec::new();
         for path in files {
-            let mut own = of_topic;
+            let mut of_file = of_topic;
             let canonical = path.canonicalize().ok()?;
-            [&mut name, &mut own].into_iter().for_each(|hasher| canonical.as_os_str().as_bytes().hash(hasher));
+            [&mut name, &mut of_file].into_iter().for_each(|hasher| canonical.as_os_str().as_bytes().hash(hasher));
             if listed.len() < MAX_LISTED_FILES {
-                listed.push(own.finish());
+                listed.push(of_file.finish());
             }
             hash_content(path, &mut version).ok()?;
         }
+
         let mut command = SipHasher13::new();
         let mut words = std::env::args_os().skip(1);
         while let Some(word) = words.next() {
             match word.as_bytes().strip_prefix(b"--skip-records") {
+                // The flag's value is the next argument. In the arm below, it is attached with `=`.
                 Some(b"") => drop(words.next()),
                 Some(_) => {}
                 None => word.as_bytes().hash(&mut command),
@@ -117,6 +123,7 @@ impl Progress {
         let path = directory.join(format!("{:016x}.json", name.finish()));
         let path = if path.exists() { path } else { with_common_file(&directory, &listed).unwrap_or(path) };
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path).ok()?;
+        // The lock lasts as long as the file is open.
         file.try_lock().ok()?;
         let checkpoint =
             Checkpoint { files: listed, version: version.finish(), command: command.finish(), ..Checkpoint::default() };
@@ -139,6 +146,8 @@ impl Progress {
         }
     }
 
+    /// Removes the checkpoint's file. If it has no link any more, the path may belong to another run, and is left
+    /// alone.
     pub(super) fn delete(&self) {
         if self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0) {
             // The directory was writable a moment ago, and the records are sent either way.
@@ -146,6 +155,7 @@ impl Progress {
         }
     }
 
+    /// Whether the file has a checkpoint, and has not been deleted since it was opened.
     pub(super) fn is_saved(&self) -> bool {
         self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0 && metadata.len() > 0)
     }
@@ -153,6 +163,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
+        // `open` has created an empty file, which must not stay behind.
         if !self.is_saved() {
             self.delete();
         }
@@ -160,6 +171,7 @@ impl Drop for Progress {
 }
 
 /// An unfinished load of one of these files. A pattern such as `*.csv` may match other files on a second try.
+/// `files` are hashes as in `Checkpoint::files`. Returns the path of that load's checkpoint.
 fn with_common_file(directory: &Path, files: &[u64]) -> Option<PathBuf> {
     let earlier = |path: &Path| Checkpoint::decode(&BufReader::new(File::open(path).ok()?).lines().next()?.ok()?);
     let mut paths = std::fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
@@ -172,6 +184,7 @@ fn hash_content(path: &Path, hasher: &mut SipHasher13) -> io::Result<()> {
         let bytes = file.fill_buf()?;
         let length = bytes.len();
         if length == 0 {
+            // The length separates this file's content from the next one's.
             hasher.write_u64(file.stream_position()?);
             return Ok(());
         }
@@ -180,6 +193,7 @@ fn hash_content(path: &Path, hasher: &mut SipHasher13) -> io::Result<()> {
     }
 }
 
+/// The directory of the checkpoints, beside the profiles. It is created for its owner alone.
 fn directory() -> Option<PathBuf> {
     let directory = Store::find().ok()?.directory().join("unfinished");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory).ok()?;

@@ -14,7 +14,7 @@ use crate::produce_consume::registry::Encoding;
 /// The index of a file, and a line in it.
 pub(super) type FileLine = (usize, u64);
 
-/// Where the JSON of a key or a value comes from, which decides what is doubted in it.
+/// Where the JSON of a key or a value comes from. This decides which of its fields are checked for likely mistakes.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Origin {
     Json,
@@ -29,8 +29,11 @@ pub(crate) enum Origin {
 pub(super) struct Records<'a> {
     flags: &'a Produce,
     encoding: &'a Encoding,
+    /// How a line splits into headers, key and value.
     format: LineFormat,
+    /// Which members of a JSON value become the key, the timestamp or the partition.
     mapping: Mapping,
+    /// The assumptions about those members, each of which gets one warning.
     notes: Notes,
     skipped: Positions,
     /// The members to leave out that no JSON value has had. `None` before the first one.
@@ -62,6 +65,7 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Replaces the set of records to skip. A position is a record's number in the input, counted from 1.
     pub(super) fn skip(&mut self, positions: Positions) {
         self.skipped = positions;
     }
@@ -73,6 +77,7 @@ impl<'a> Records<'a> {
     }
 
     /// `None` for a line that is no record, or whose record is skipped.
+    /// Otherwise it returns the encoded record with its file and line. An error is a message that names the line.
     pub(super) fn next(&mut self, line: Line) -> Result<Option<(Outgoing, FileLine)>, String> {
         let place = (line.file, line.number);
         if line.number == 1 {
@@ -94,6 +99,7 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         let flags = self.flags;
+        // The CSV reader has applied the column flags itself, and a tombstone has no members.
         if !flags.csv && flags.columns.names_columns() && record.value.is_some() {
             let unseen = self.unseen.get_or_insert_with(|| flags.columns.skip_column.clone());
             self.mapping
@@ -103,6 +109,7 @@ impl<'a> Records<'a> {
                 warn_once(&flags.name_of(place.0), place.1, note);
             }
         }
+
         let warn = |message: &str| terminal::warn(&self.error(place, message));
         let encoded = self.encoding.apply(self.completed(record), origin, &self.mapping.flags.notation, &warn);
         encoded.map(|record| Some((record, place))).map_err(|why| self.error(place, &why))
@@ -117,6 +124,7 @@ impl<'a> Records<'a> {
         if self.flags.files.len() > 1 { format!("{}: {message}", self.flags.name_of(file)) } else { message }
     }
 
+    /// The record of a line, before the flags' defaults and the schemas apply. A CSV row arrives already parsed.
     fn parse(&self, line: Line) -> Result<(Outgoing, Origin), String> {
         let place = (line.file, line.number);
         if let Some(parsed) = line.parsed {
@@ -132,7 +140,7 @@ impl<'a> Records<'a> {
         Ok((record, Origin::Json))
     }
 
-    /// The record with what all records have.
+    /// Adds the headers of `--header`, and fills in the key, the partition and the timestamp from their flags.
     fn completed(&self, mut record: Outgoing) -> Outgoing {
         let flags = self.flags;
         record.key = record.key.or_else(|| flags.key.as_ref().map(|key| key.clone().into_bytes()));
@@ -175,11 +183,12 @@ impl<'a> Records<'a> {
         let has_separator = self.format.key || self.format.headers;
         let is_csv =
             |extension: &std::ffi::OsStr| ["csv", "tsv"].iter().any(|known| extension.eq_ignore_ascii_case(known));
-        let is_open = matches!(
+        // The line opens an object or an array, and ends where JSON must continue.
+        let is_unclosed_json = matches!(
             first.bytes.trim_ascii(),
             [b'{' | b'['] | [b'{', b'"', .., b',' | b'{' | b'['] | [b'[', b'{'] | [b'[', b'{', b'"', .., b',']
         );
-        let message = if is_open {
+        let message = if is_unclosed_json {
             "this looks like JSON that spans lines, but each line is a record; --json-values sends each value, and \
              --whole-files each file"
         } else if !flags.json_lines && is_export(&first.bytes) {
@@ -193,6 +202,7 @@ impl<'a> Records<'a> {
     }
 }
 
+/// Whether a line has the members that `consume --json` prints.
 fn is_export(line: &[u8]) -> bool {
     let members = record_filter::members(line).unwrap_or_default();
     ["offset", "timestamp_type", "value"]

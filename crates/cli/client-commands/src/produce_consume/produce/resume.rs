@@ -1,4 +1,8 @@
 //! Where a run of `vltava produce` starts after an earlier one did not finish, and what that one says about it.
+//!
+//! Each run saves a `Checkpoint`. Its `done` lists the records that are skipped or acknowledged, and `unlisted_from`
+//! has the offsets from which the topic may have further ones. `command` and `version` are hashes of the arguments and
+//! of the files' content.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +37,7 @@ pub(super) struct Resumption<'a> {
 
 impl Resumption<'_> {
     /// Takes over the progress of an earlier run of the same command. Fails if it is not clear what the user wants.
+    /// If there is nothing to continue, it leaves `progress` as it is.
     pub(super) async fn run(mut self, progress: &mut Progress) -> Result<(), Failure> {
         let flags = self.flags;
         let topic = &flags.topic;
@@ -42,6 +47,7 @@ impl Resumption<'_> {
         if is_overridden(flags, &earlier, &progress.checkpoint) {
             return Ok(());
         }
+
         let Some((id, log_starts)) = progress::offsets(&self.admin, topic, OffsetSpec::Earliest).await else {
             // Without a response, the topic may still exist.
             let topics = self.admin.list_topics().await?;
@@ -50,14 +56,17 @@ impl Resumption<'_> {
                 false => Ok(()),
             };
         };
+        // The topic was deleted and created again, so the earlier records are gone.
         if id != earlier.topic_id {
             return Ok(());
         }
 
+        // `unidentified` counts the topic's later records that match none of the input.
         let (done, unidentified) = self.written(&earlier).await;
         let has_same_schemas = earlier.schemas == progress.checkpoint.schemas;
         // Only the same records can be recognized. The others of the topic are then those of other producers.
         let unidentified = if is_same_command && is_same_file && has_same_schemas { 0 } else { unidentified };
+        // `starts` are the offsets at which the earlier run began to write.
         let is_deleted =
             |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|log_start| log_start > start);
         let has_other_files = !earlier.files.is_empty() && earlier.files != progress.checkpoint.files;
@@ -77,6 +86,7 @@ impl Resumption<'_> {
                 return Ok(());
             }
         };
+
         let skipped = flag_value(&done);
         let continuation = match unidentified {
             _ if has_other_files => "to continue, run it again with the files that it had".to_owned(),
@@ -100,6 +110,7 @@ impl Resumption<'_> {
         if earlier.unlisted_from.is_empty() {
             return (done, 0);
         }
+        // `arrivals` matches the topic's records with those of the input that are not known to be written.
         let mut arrivals = self.candidates(&done);
         tokio::time::sleep(SETTLE_TIME).await;
         let doubt = match self.read_topic(earlier, &mut arrivals).await {
@@ -113,6 +124,8 @@ impl Resumption<'_> {
         let total = done.count() + arrivals.seen;
         done.add_all(&arrivals.finish(self.is_compacted));
         // The two can name different ones of equal records, so their union could have too many.
+        // `acknowledged` is what the earlier run knew at its end. It replaces the result of a search that has found
+        // less.
         if earlier.acknowledged.count() > done.count() {
             done.clone_from(&earlier.acknowledged);
         }
@@ -120,6 +133,7 @@ impl Resumption<'_> {
         (done, unidentified)
     }
 
+    /// Reads the input's first records that `done` lacks, which the earlier run may have sent.
     fn candidates(&mut self, done: &Positions) -> Arrivals {
         let mut arrivals = Arrivals::default();
         let mut wants_more = true;
@@ -139,6 +153,7 @@ impl Resumption<'_> {
         arrivals
     }
 
+    /// Shows `arrivals` each record from the checkpoint's offsets up to the end of the topic.
     async fn read_topic(&self, earlier: &Checkpoint, arrivals: &mut Arrivals) -> Result<(), Failure> {
         let topic = self.flags.topic.as_str();
         let starts = earlier.unlisted_from.iter().map(|(number, from)| (TopicPartition::new(topic, *number), *from));
@@ -152,7 +167,8 @@ impl Resumption<'_> {
     }
 }
 
-/// A run with `--skip-records` continues an earlier one only if that had the same flag.
+/// Whether `--skip-records` makes this run ignore the earlier progress. A run with that flag continues an earlier one
+/// only if that had the same flag. `--skip-records 0` always starts from the beginning.
 fn is_overridden(flags: &Produce, earlier: &Checkpoint, own: &Checkpoint) -> bool {
     let is_same_run = earlier.command == own.command && earlier.version == own.version;
     flags
@@ -189,6 +205,7 @@ pub(super) fn advice(flags: &Produce, outcome: &Outcome, done: &Positions) -> St
              it to a file first.",
         );
     }
+    // Several ranges mean a gap. Without an interruption, a record has failed there.
     if done.ranges().len() > 1 && !outcome.is_interrupted {
         lines.push(
             "Records behind a missing one were written, and it will follow them. Correct it in place, and do not add or \
@@ -204,6 +221,7 @@ pub(super) fn advice(flags: &Produce, outcome: &Outcome, done: &Positions) -> St
     lines.join("\n")
 }
 
+/// The value of `--skip-records` for these records: their ranges, or `@FILE` if there are too many.
 fn flag_value(done: &Positions) -> String {
     let file = (done.ranges().len() > MAX_LISTED_RANGES).then(|| progress::save_list(done)).flatten();
     file.map_or_else(|| done.to_string(), |path| format!("@{}", path.display()))

@@ -28,14 +28,16 @@ pub(super) struct Run<'a> {
     pub(super) flags: &'a Produce,
     pub(super) config: &'a ProducerConfig,
     pub(super) sending: &'a mut Sending,
+    /// The topic's rules for sizes, keys and timestamps, once they are looked up.
     pub(super) limits: Option<Limits>,
+    /// The checkpoint from which the same command continues. `None` if this run cannot be continued.
     pub(super) progress: Option<Progress>,
     /// True once this run has saved a checkpoint.
     pub(super) has_begun: bool,
 }
 
 impl Run<'_> {
-    /// Returns false if it was interrupted.
+    /// Hands all records to the producer. Returns true at the end of the input, and false after a stop signal.
     pub(super) async fn send(
         &mut self,
         reader: Reader,
@@ -43,6 +45,7 @@ impl Run<'_> {
         stop: &mut Stop,
     ) -> Result<bool, Failure> {
         let mut lines = reader.spawn(self.flags.source())?;
+        // A stream, such as a pipe, can be read only once, so no earlier pass has checked its records.
         let is_unchecked = self.flags.has_stream();
         let old_times = 0..Clock::system().now_ms() - RECENT_MS;
         let mut count = 0_u64;
@@ -65,10 +68,12 @@ impl Run<'_> {
             if is_unchecked && (is_old || (count > 0 && self.config.acks != Acks::None)) {
                 self.check(&record, stop).await.map_err(|why| Failure::new(records.error(place, &why)))?;
             }
+            // `finish` returns `None` if a signal has cut the work short.
             if count == 0 && stop.finish(self.begin()).await.transpose()?.is_none() {
                 return Err(super::interrupted());
             }
 
+            // The first record with a key decides once which hash maps keys to partitions.
             if let Some(key) = record.key.as_ref().filter(|_| record.partition.is_none()) {
                 if placement.is_none() {
                     placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
@@ -77,6 +82,7 @@ impl Run<'_> {
             }
 
             count += 1;
+            // The record's number in the input, under which its acknowledgement is recorded.
             self.sending.position = records.position;
             self.sending.send(&record, stop).await?;
             if count.is_multiple_of(PROGRESS) {
@@ -85,6 +91,7 @@ impl Run<'_> {
             }
         }
 
+        // These are the names of `--skip-column` that no value had.
         for message in records.unseen_columns().iter() {
             terminal::warn(message);
         }
@@ -99,10 +106,13 @@ impl Run<'_> {
                 return checked;
             }
         }
+        // The limits are unknown, or too old to fail a record. After a signal there are none, and the record passes.
         self.limits = stop.finish(Limits::of(&self.sending.admin(), &self.flags.topic, self.config)).await;
         self.limits.as_ref().map_or(Ok(()), |limits| limits.check(record))
     }
 
+    /// The hash that maps keys to partitions. Only a compacted topic is sampled, because only there a key's new record
+    /// must reach the partition of its old one.
     async fn placement(&self) -> Placement {
         let admin = self.sending.admin();
         let topic = &self.flags.topic;
@@ -121,6 +131,7 @@ impl Run<'_> {
 
     /// Finds or creates the topic, and saves its end offsets before the first record.
     async fn begin(&mut self) -> Result<(), Failure> {
+        // The warning is present if the topic does not exist yet. `find_topic` may then create it.
         let creation = self.sending.creation_warning().await;
         self.sending.find_topic().await?;
         if let Some(warning) = &creation {
@@ -132,13 +143,16 @@ impl Run<'_> {
         let Some(progress) = &mut self.progress else { return Ok(()) };
         for _ in 0..if creation.is_some() { MAX_LOOKUPS } else { 1 } {
             let listed = progress::offsets(&self.sending.admin(), &self.flags.topic, OffsetSpec::Latest).await;
+            // A new topic must report all its partitions. An existing one may have some without a leader.
             let needed = if creation.is_some() { self.sending.partitions } else { 1 };
             if let Some((id, ends)) = listed.filter(|(_, ends)| ends.len() >= needed) {
                 let checkpoint = &mut progress.checkpoint;
+                // A run that continues an earlier one keeps that run's start offsets.
                 if checkpoint.starts.is_empty() {
                     checkpoint.starts.clone_from(&ends);
                 }
                 checkpoint.topic_id = id;
+                // After a kill, the next run searches the topic from here for records that the checkpoint lacks.
                 checkpoint.unlisted_from = ends;
                 self.has_begun = true;
                 progress.save();
@@ -151,6 +165,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Saves the acknowledged records, and moves the start of a later search behind them.
     fn save_progress(&mut self) {
         let Some(progress) = self.progress.as_mut().filter(|_| self.has_begun) else { return };
         progress.checkpoint.done.add_all(&self.sending.written.positions);

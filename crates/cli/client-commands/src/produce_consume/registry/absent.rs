@@ -62,6 +62,7 @@ impl Encoding {
         [None, None]
     }
 
+    /// The schema ids of the key and the value, of which there are none.
     pub(super) fn ids(&self) -> [Option<i32>; 2] {
         [None, None]
     }
@@ -109,6 +110,7 @@ impl Decoded {
         None
     }
 
+    /// The record's own bytes, since nothing is decoded.
     pub(super) fn or<'a>(&self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
         raw
     }

@@ -33,6 +33,7 @@ pub(crate) struct Decoded {
     codec: Option<Codec>,
     /// True if the previous decoded part had another schema.
     has_new_schema: bool,
+    /// The schema of the last decoded part, which may be of an earlier record.
     last_id: Option<SchemaId>,
 }
 
@@ -69,9 +70,11 @@ impl Decoded {
 }
 
 pub(crate) struct Decoding {
+    /// `None` if no registry is known, or if a guessed one has failed.
     decoder: Option<Decoder>,
     /// Whether the user has named the registry. One that was only guessed may be absent or belong to other data.
     is_named: bool,
+    /// Whether the result is for whole records, for chosen fields or for a filter.
     purpose: Purpose,
     /// Whether the key and the value are decoded.
     wanted: [bool; 2],
@@ -86,12 +89,16 @@ pub(crate) struct Decoding {
 }
 
 impl Decoding {
+    /// `wanted` says whether the key and the value are to be decoded.
     pub(crate) fn new(settings: &Settings, wanted: [bool; 2], purpose: Purpose) -> Result<Decoding, Failure> {
         let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
         let is_named = named.is_some();
+        // Whole records in a pipe or a file may be on their way to another topic, and must then keep their bytes. So
+        // only a registry that the user has named decodes them. `unnamed` guesses that of a local cluster.
         let may_be_copied = purpose == Purpose::Records && !terminal::is_displayed();
         let client = named.or_else(|| (!may_be_copied).then(|| connection::unnamed(settings))?);
         Ok(Decoding {
+            // For whole records, the warning is printed only if there is a local registry to suggest.
             warns_of_binary: purpose != Purpose::Records || (client.is_none() && connection::is_local(settings)),
             decoder: client.map(Decoder::new),
             is_named,
@@ -112,6 +119,8 @@ impl Decoding {
             part.has_new_schema = false;
             let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
 
+            // `seems_framed` tests for the wire format: a zero byte and a schema id, or else a header with the schema's
+            // GUID. No header is passed here.
             if self.warns_of_binary && self.decoder.is_none() && seems_framed(bytes, None) {
                 self.warns_of_binary = false;
                 warn_of_binary(self.purpose);
@@ -125,6 +134,7 @@ impl Decoding {
             }
 
             part.json.clear();
+            // Opening a payload finds its schema, in the cache or else with a request to the registry.
             let opened = match decoder.open_cached(bytes, header) {
                 Ok(Lookup::Ready(payload)) => Ok(payload),
                 _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
@@ -137,6 +147,8 @@ impl Decoding {
             };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
                 Ok(payload) => {
+                    // Other data, such as a plain `long`, can fit a schema by chance. It is decoded only if the topic
+                    // is known to use that schema.
                     if let SchemaId::Id(id) = payload.id {
                         let key = (record.partition.topic.clone(), index, id);
                         let known = self.trusted.get(&key).copied();
@@ -144,6 +156,7 @@ impl Decoding {
                         let is_trusted = !payload.may_be_other_data(bytes, &part.json)
                             || match known {
                                 Some(known) => known,
+                                // The last argument says whether the part is the key.
                                 None => decoder.is_of_topic(payload.id, &key.0, index == 0).await,
                             };
                         if known.is_none() && !is_trusted {
@@ -172,6 +185,7 @@ impl Decoding {
                     part.outcome = Some(Ok(payload.id));
                     part.codec = Some(payload.codec);
                 }
+                // A guessed registry may belong to other data, so an id that it lacks is no error of the record.
                 Err(Error::UnknownSchema(_)) if !self.is_named => {
                     if std::mem::take(&mut self.warns_of_binary) {
                         warn_of_binary(self.purpose);
@@ -180,6 +194,7 @@ impl Decoding {
                 Err(error) if is_failure_of_registry(&error) && self.is_named => {
                     return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));
                 }
+                // A guessed registry that fails is not queried again.
                 Err(error) if is_failure_of_registry(&error) => {
                     self.decoder = None;
                     if std::mem::take(&mut self.warns_of_binary) {
@@ -201,6 +216,7 @@ impl Decoding {
     }
 }
 
+/// Warns that records which seem to have a schema stay undecoded, with the remedy for this purpose.
 fn warn_of_binary(purpose: Purpose) {
     terminal::warn(&match purpose {
         Purpose::Records => format!(
@@ -222,7 +238,8 @@ fn changes_bytes(payload: &Payload<'_>, json: &[u8]) -> bool {
         && copy != payload.bytes
 }
 
-/// Other errors are about one record: a missing reference of its schema has the code 40401 or 40402.
+/// Whether the registry itself has failed. Other errors are about one record: a missing reference of its schema has
+/// the code 40401 or 40402.
 fn is_failure_of_registry(error: &Error) -> bool {
     match error {
         Error::Registry { code, .. } => !matches!(code, 40401 | 40402),

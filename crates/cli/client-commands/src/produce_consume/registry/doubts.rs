@@ -1,5 +1,8 @@
 //! JSON that its schema accepts, but that probably does not mean what will be read: a missing field that gets a
 //! value, or a date or a time that is absurd. And JSON that it rejects only for a spelling that a cell may have.
+//!
+//! A `Field` has the types of a schema's field, several for a union, and `whole` is that of a whole key or value. Its
+//! `absence` is what a consumer gets if a record leaves it out. A *cell* is a value in a CSV file.
 
 use config::text::excerpt;
 use serde_json::value::RawValue;
@@ -25,6 +28,7 @@ pub(super) fn are_possible(field: &Field) -> bool {
 
 /// Reports each doubt with a text that is the same for all values of its field, and with the details. It fails
 /// for a value that the encoder takes and a cell could not have.
+/// The first text is the field's name, by which `warn` can print each doubt once.
 pub(super) fn report(
     whole: &Field,
     json: &[u8],
@@ -46,6 +50,7 @@ pub(super) fn report(
             }
         }
         (Some(value), [Type::Time(kind)]) => {
+            // `doubt` says why a number is implausible as a time, as when it is in another unit.
             let number = str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
             if let Some((number, doubt)) = number.and_then(|number| Some((number, kind.doubt(number.into())?))) {
                 warn(&field.name, &|| format!("{} is {number}, which {doubt}", field.name));
@@ -63,13 +68,17 @@ pub(super) fn report(
 
 /// Rewrites the integers, booleans, bytes and times of JSON by the rules for cells, as `517.0` and a time without a zone.
 /// The second result is the error of the first time that has no meaning.
+/// `notes` collects the assumptions that were made.
 pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mut Notes) -> (String, Option<String>) {
+    // JSON has its own numbers and its own null, so only `--date-format` applies.
     let notation =
         Notation { decimal_point: true, null: None, date_format: notation.date_format.clone(), ..Notation::default() };
+    // Each change is the start and the length of a value in `json`, with its replacement.
     let mut changes = Vec::new();
     let mut cause = None;
     visit(whole, Some(json.as_bytes()), &mut |field, value| {
         let Some(value) = value.and_then(|value| str::from_utf8(value).ok()) else { return };
+        // `text` is the value as a cell would have it. Any other value stays as it is.
         let text = match &field.types[..] {
             [Type::Time(_) | Type::TimeParts(_)] if value.starts_with('"') => {
                 serde_json::from_str(value).unwrap_or_default()
@@ -77,6 +86,7 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
             [Type::TimeText(_)] if value.starts_with('"') && !notation.date_format.is_empty() => {
                 serde_json::from_str(value).unwrap_or_default()
             }
+            // This is an integer that is written as `517.0` or `1e5`.
             [Type::Integer(_) | Type::Time(_)] if value.parse::<f64>().is_ok() && value.contains(['.', 'e', 'E']) => {
                 value.to_owned()
             }
@@ -95,7 +105,7 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
         };
         let cell = Cell { text: text.into(), is_quoted: false };
         match field.json(&cell, &notation, notes) {
-            // Each value is a part of `json`.
+            // Each value is a slice of `json`, so the difference of their addresses is its position.
             Ok(Some(new)) if new != "null" => {
                 changes.push((value.as_ptr().addr() - json.as_ptr().addr(), value.len(), new.into_owned()))
             }
@@ -107,7 +117,7 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
     changes.shared_sort_by_key(|change| change.0);
     let mut respelt = String::new();
     let mut copied = 0;
-    // Two fields can have one name, the first as its alias.
+    // Two fields can have one name, the first as its alias. The value is then visited twice.
     changes.dedup_by_key(|change| change.0);
     for (start, length, new) in changes {
         respelt.extend([&json[copied..start], &new]);
@@ -127,7 +137,7 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
     let Some(json) = json else { return };
     match &field.types[..] {
         [Type::Record(fields)] | [Type::Record(fields), Type::Structure] => {
-            // `@type` selects another Protobuf message.
+            // `@type` selects another Protobuf message, to which these fields do not apply.
             let members = record_filter::members(json).filter(|all| !all.iter().any(|(name, _)| **name == *b"@type"));
             let Some(members) = members else { return };
             for inner in fields {
@@ -136,6 +146,7 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
                 visit(inner, given.map(|(_, value)| *value), see);
             }
         }
+        // Items are visited only if `report` or `respell` can have something to do with their type.
         [Type::Array(item) | Type::Map(item)]
             if are_possible(item)
                 || matches!(
@@ -143,6 +154,7 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
                     [Type::Integer(_) | Type::Record(_) | Type::Boolean | Type::Bytes { .. }]
                 ) =>
         {
+            // The JSON is an array or a map, so one of the two loops finds nothing.
             let items: Vec<&RawValue> = serde_json::from_slice(json).unwrap_or_default();
             for element in items.iter() {
                 visit(item, Some(element.get().as_bytes()), see);

@@ -27,6 +27,7 @@ use crate::produce_consume::produce::Origin;
 use crate::schemas::imports::Imports;
 use crate::schemas::{connection, file};
 
+/// The HTTP status with which the registry rejects a schema that is incompatible with its subject.
 const INCOMPATIBLE: u16 = 409;
 
 /// The flags that select schemas.
@@ -68,14 +69,17 @@ pub(crate) struct Encoding {
     subjects: Option<Subjects>,
 }
 
+/// The schema of the key or of the value. Every pair in this file has the key first.
 struct Part {
     writer: Writer,
+    /// The types of the schema's fields, by which cells and JSON values are read.
     table: Table,
     /// A schema file is registered only when the records have passed their check.
     file: Option<SchemaFile>,
     /// The subject of the flag, if it is named after another topic.
     foreign: Option<(Client, String)>,
     /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
+    /// A doubtful value is valid but probably a mistake, such as a time in the wrong unit.
     doubtful: [Option<Field>; 2],
     /// The changes, the doubtful fields and the assumptions that were warned of.
     warned: RefCell<(Losses, BTreeSet<String>, Notes)>,
@@ -119,7 +123,10 @@ impl SchemaFlags {
                     self.load(path, message.as_deref(), client, encoder).map_err(|error| error.about(path.display()))?
                 }
                 None => {
+                    // No schema is passed, so the encoder fetches the selected one from the subject.
                     let writer = waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?;
+                    // A subject such as `other-value` is named after another topic. One that starts with `:` is in a
+                    // context.
                     let is_foreign = |subject: &String| {
                         let name = subject.strip_suffix(PARTS[index]).and_then(|rest| rest.strip_suffix('-'));
                         name.is_some_and(|name| name != topic && !name.starts_with(':'))
@@ -135,6 +142,7 @@ impl SchemaFlags {
         Ok(Encoding { parts, subjects })
     }
 
+    /// Parses a schema file with its imports. Its writer can check values, but has no schema id before `register`.
     fn load(&self, path: &Path, message: Option<&str>, client: Client, encoder: Encoder) -> Result<Part, Failure> {
         let definition = file::read(path, self.schema_type)?;
         let imports = Imports::of(path, &definition)?;
@@ -145,6 +153,7 @@ impl SchemaFlags {
 }
 
 impl SchemaFile {
+    /// Registers the imports and then the schema. Returns a writer that has the schema's id.
     async fn register(mut self, topic: &str) -> Result<Writer, Failure> {
         let subject = self.encoder.subject(topic, None)?;
         let about = |failure: Failure| failure.about(self.path.display());
@@ -158,16 +167,20 @@ impl SchemaFile {
         })
     }
 
+    /// For a dry run: fails if the subject would reject the schema.
     async fn check(&self, topic: &str) -> Result<(), Failure> {
         let subject = self.encoder.subject(topic, None)?;
         if !self.imports.texts().is_empty() {
             terminal::warn(&format!("the schema has imports, so a dry run does not compare it with {subject}"));
             return Ok(());
         }
-        if self.client.lookup(&subject, &self.definition, false).await.is_ok() {
+        let normalize = false;
+        // A schema that the subject already has needs no check.
+        if self.client.lookup(&subject, &self.definition, normalize).await.is_ok() {
             return Ok(());
         }
-        match self.client.check(&subject, None, &self.definition, false).await {
+        // Without a version, the registry checks against those that registering would.
+        match self.client.check(&subject, None, &self.definition, normalize).await {
             Ok(result) if !result.is_compatible => {
                 let reasons = result.messages.join("; ");
                 Err(Failure::new(format!(
@@ -176,6 +189,7 @@ impl SchemaFile {
                 ))
                 .about(self.path.display()))
             }
+            // These codes mean that the subject or its version does not exist, so nothing can conflict.
             Ok(_) | Err(Error::Registry { code: 40401 | 40402, .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -193,6 +207,7 @@ fn other_subject(subject: &str) -> String {
 impl Part {
     fn new(writer: Writer, file: Option<SchemaFile>) -> Part {
         let table = types::table(writer.codec());
+        // The cells of a CSV row have been checked already, so only the JSON within a cell can be doubtful.
         let is_nested = |field: &&Field| matches!(field.types[..], [Type::Record(_) | Type::Array(_) | Type::Map(_)]);
         // The check of the header has reported the fields that have no column.
         let present = |field: &Field| Field { absence: Absence::Nothing, ..field.clone() };
@@ -202,19 +217,25 @@ impl Part {
         Part { writer, table, file, foreign: None, doubtful, warned: RefCell::default() }
     }
 
+    /// Encodes the JSON of one key or value in the wire format. `notation` has the flags that say how the input writes
+    /// values.
     fn encode(&self, json: &[u8], origin: Origin, notation: &Notation, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
         let text = str::from_utf8(json).map_err(|_| "it is not UTF-8")?;
         // JSON input may be valid and still mean something else: a number with a format, or PostgreSQL's bytes.
         if origin != Origin::Json || (notation.date_format.is_empty() && !text.contains(doubts::POSTGRES_BYTES)) {
             return self.encode_text(text, origin, notation, warn);
         }
+        // `respell` rewrites such values in the form that the encoder expects. `warned.2` collects its assumptions.
         let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
         for note in self.warned.borrow_mut().2.take_new().iter() {
             warn(note);
         }
+        // The default notation keeps `--date-format` from being applied a second time.
         self.encode_text(&respelt, origin, &Notation::default(), warn)
     }
 
+    /// Encodes JSON, and warns once of each kind of change and of each doubtful field. If the encoder rejects the text,
+    /// it tries again with the spellings that a CSV cell may have, such as `517.0` for an integer.
     fn encode_text(
         &self,
         text: &str,
@@ -223,22 +244,27 @@ impl Part {
         warn: &dyn Fn(&str),
     ) -> Result<Vec<u8>, String> {
         let mut encoded = Vec::with_capacity(text.len());
+        // `losses` are the changes that the encoding has made to values.
         let (result, mut losses) = Losses::of(|| self.writer.encode_json(text, &mut encoded));
         let (known_losses, known_doubts, notes) = &mut *self.warned.borrow_mut();
         if result.is_err() {
+            // `cause` is the error of a value that could not be rewritten, which is reported in preference to the
+            // encoder's.
             let (respelt, cause) = doubts::respell(&self.table.whole, text, notation, notes);
             encoded.clear();
-            let second = Losses::of(|| self.writer.encode_json(&respelt, &mut encoded));
-            second.0.map_err(|error| cause.unwrap_or_else(|| error.to_string()))?;
-            losses = second.1;
+            let retry = Losses::of(|| self.writer.encode_json(&respelt, &mut encoded));
+            retry.0.map_err(|error| cause.unwrap_or_else(|| error.to_string()))?;
+            losses = retry.1;
             for note in notes.take_new().iter() {
                 warn(note);
             }
         }
 
+        // `merge` returns only the kinds that are new.
         for loss in known_losses.merge(losses) {
             warn(&loss.to_string());
         }
+        // A copy of a decoded record has what was stored, so it is not doubted.
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
         {
@@ -276,6 +302,7 @@ impl Encoding {
     pub(crate) async fn register(&mut self, topic: &str, is_dry_run: bool) -> Result<(), Failure> {
         for (part, name) in self.parts.iter_mut().zip(PARTS) {
             let Some(part) = part else { continue };
+            // The topic also gets a schema that is from another topic's subject, so that consumers find it.
             if let Some((client, from)) = part.foreign.as_ref().filter(|_| !is_dry_run) {
                 let to = format!("{topic}-{name}");
                 waiting::explained(connection::WAITING, subjects::share(client, from, part.writer.id(), &to)).await;
@@ -298,15 +325,18 @@ impl Encoding {
     }
 
     /// The key or the value of a JSON line. With a schema it stays JSON text, which must keep its meaning.
+    /// `part` is `key` or `value`, and `fields` are all members of the line. `None` is a null key or a tombstone.
     pub(crate) fn to_part(&self, fields: &Fields<'_>, part: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         static OTHER_SCHEMA: Once = Once::new();
         let Some(writer) = self.writer(part) else {
             let bytes = to_bytes(value)?;
+            // A zero byte starts the wire format. The schema id after it may be from another registry.
             if let (Some(subjects), Some(bytes @ [0, ..])) = (&self.subjects, bytes.as_deref()) {
                 subjects.check_copied(bytes, usize::from(part != "key"), text_of(fields, "topic").as_deref())?;
             }
             return Ok(bytes);
         };
+        // `consume --json` prints these members: why a part was not decoded, its Protobuf message, and its schema id.
         let (error, message, id, flag) = match part {
             "key" => ("key_error", "key_message", "key_schema_id", "--key-message"),
             _ => ("value_error", "value_message", "value_schema_id", "--message"),
@@ -325,7 +355,9 @@ impl Encoding {
                 "the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"
             ));
         }
+
         let id = fields.get(id);
+        // A schema file has no id until it is registered, so it cannot be compared.
         let is_other =
             |id: &i32| self.part(part).is_some_and(|part| part.file.is_none()) && SchemaId::Id(*id) != writer.id();
         if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(is_other) {
@@ -345,6 +377,7 @@ impl Encoding {
         notation: &Notation,
         warn: &dyn Fn(&str),
     ) -> Result<Outgoing, String> {
+        // A part without a schema is compared with the topic's subjects, which may say that it needs one.
         if let Some(subjects) = &self.subjects {
             let has_valid_value = self.encodes("value") || record.value.is_none();
             for index in (0..PARTS.len()).filter(|index| self.parts[*index].is_none()) {
@@ -355,6 +388,7 @@ impl Encoding {
             let (Some(part), Some(bytes)) = (&self.parts[index], bytes) else { continue };
             let name = PARTS[index];
             let encoded = part.encode(bytes, origin, notation, &|message| warn(&format!("in the {name}, {message}")));
+            // The schema takes a string, and the input starts with a letter, so it probably lacks its quotes.
             let is_word = bytes.first().is_some_and(u8::is_ascii_alphabetic) && part.table.whole.text_type().is_some();
             let advice = if is_word { "; it is read as JSON, so text needs double quotes" } else { "" };
             *bytes = encoded.map_err(|why| format!("{name}: {why}{advice}"))?;

@@ -1,4 +1,6 @@
 //! Compares the keys and values that `vltava produce` does not encode with the subjects of their topic.
+//!
+//! A *part* is the key or the value, and `index` is 0 for the key and 1 for the value.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -35,7 +37,9 @@ pub(super) struct Subjects {
 
 impl Subjects {
     /// `None` if no registry is known.
+    /// `subject` is the value of `--subject`.
     pub(super) fn new(settings: &Settings, topic: &str, subject: Option<&str>) -> Option<Subjects> {
+        // `unnamed` guesses the registry of a local cluster.
         let client = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings))?;
         let source = subject
             .and_then(|subject| subject.strip_suffix("-value"))
@@ -54,11 +58,13 @@ impl Subjects {
     /// record, so it is an error. Any other record may be a deliberate test of a consumer, and gets one warning.
     pub(super) fn check_plain(&self, record: &Outgoing, index: usize, has_valid_value: bool) -> Result<(), String> {
         let Some(bytes) = [&record.key, &record.value][index] else { return Ok(()) };
+        // A part in the wire format, or with a header that names its schema, is already encoded.
         if seems_framed(bytes, None) || record.headers.iter().any(|(name, _)| name == ID_HEADERS[index]) {
             return Ok(());
         }
         let part = PARTS[index];
         let flag = FLAGS[index];
+        // The lookup returns the error, or `None` if the record may be sent.
         self.verdict(index, None, async || {
             let subject = self.subject_of(&self.topic, index).await;
             if let Some(subject) = subject.as_ref().filter(|_| index == 0 && has_valid_value) {
@@ -80,6 +86,7 @@ impl Subjects {
     }
 
     /// Checks the schema id of a part that was copied from the topic `source`. Another registry may have assigned it.
+    /// Fails if the topic or its source has a subject, and neither has the id. Without a subject, it only warns.
     pub(super) fn check_copied(&self, bytes: &[u8], index: usize, source: Option<&str>) -> Result<(), String> {
         // A big-endian `long` starts like the wire format too.
         let may_be_long = bytes.len() == size_of::<i64>();
@@ -101,6 +108,7 @@ impl Subjects {
                     "the {part} has the schema id {id}, which is not in {subject}; {remedy} {subject}. Otherwise add --raw"
                 ));
             }
+            // Only the first id that is looked up for each part gets the warning.
             if !may_be_long && self.verdicts.borrow().keys().all(|(other, id)| *other != index || id.is_none()) {
                 let topic = &self.topic;
                 terminal::warn(&format!("a {part} has the schema id {id}, and no subject of {topic} was found with it; {remedy}"));
@@ -109,7 +117,9 @@ impl Subjects {
         })
     }
 
-    /// Records are made synchronously, so the first one of its kind blocks for the lookup.
+    /// The cached result of `look_up` for a part and a schema id, which is an error message or `None`. Records are made
+    /// synchronously, so the first one of its kind blocks for the lookup. After too many lookups or a timeout, new
+    /// kinds pass.
     fn verdict(
         &self,
         index: usize,
@@ -132,19 +142,23 @@ impl Subjects {
         error.map_or(Ok(()), Err)
     }
 
+    /// The name of the topic's subject for this part, if the registry has it.
     async fn subject_of(&self, topic: &str, index: usize) -> Option<String> {
         let subject = format!("{topic}-{}", PARTS[index]);
-        self.client.versions(&subject, false).await.ok().map(|_| subject)
+        let includes_deleted = false;
+        self.client.versions(&subject, includes_deleted).await.ok().map(|_| subject)
     }
 }
 
 /// Gives a topic without a subject the schema that its records get from the subject of another topic, as `topics copy`
 /// does. Without it, consumers could not tell short records from other bytes.
 pub(super) async fn share(client: &Client, from: &str, id: SchemaId, to: &str) {
-    if !matches!(client.versions(to, false).await, Err(formats::Error::Registry { status: 404, .. })) {
+    let includes_deleted = false;
+    if !matches!(client.versions(to, includes_deleted).await, Err(formats::Error::Registry { status: 404, .. })) {
         return;
     }
-    let registered = async { client.register(to, &client.schema(id, Some(from)).await?, false).await };
+    let normalize = false;
+    let registered = async { client.register(to, &client.schema(id, Some(from)).await?, normalize).await };
     match registered.await {
         Ok(_) => terminal::note(&format!("the schema of {from} is now also in the subject {to}")),
         Err(error) => {

@@ -1,4 +1,7 @@
 //! The types of a schema's fields, as `cells` needs them. Each field is judged alone, whatever the others are.
+//!
+//! A `Field` also says what becomes of a cell without a value (`Null`), and what a consumer gets for a field that a
+//! record leaves out (`Absence`). `Null::Invalid` has the change of the schema that would allow null.
 
 use formats::Codec;
 use formats::avro::{self, AvroSchema, Logical, NodeId, TimeUnit};
@@ -15,10 +18,13 @@ use crate::produce_consume::cells::{Absence, Field, Null, Table, Type};
 const MAX_DEPTH: usize = 6;
 const MAX_NESTED_FIELDS: usize = 10_000;
 
+/// The types of a codec's Avro schema, JSON Schema or Protobuf message. `whole` is the root, which has no name and the
+/// depth 0, and `other` is the type of undeclared members if the schema allows them.
 pub(super) fn table(codec: &Codec) -> Table {
     let mut builder = Builder { fields_left: MAX_NESTED_FIELDS };
     match (codec.schema(), codec.message()) {
         (Schema::Avro(schema), _) => Table { whole: builder.avro(&schema, "", schema.root(), 0), other: None },
+        // `false` leaves the schema's text unnormalized.
         (Schema::Json(schema), _) => json_table(&schema, &codec.schema().stored_text(false)),
         (_, message) => {
             let mut types: Vec<Type> = message.map(|message| builder.message(message, 0)).into_iter().collect();
@@ -37,27 +43,34 @@ struct Builder {
 }
 
 impl Builder {
+    /// Whether to describe the content of a type at this depth, which has this many fields. It counts them against
+    /// `MAX_NESTED_FIELDS`. The root is always described.
     fn enters(&mut self, depth: usize, fields: usize) -> bool {
         self.fields_left = self.fields_left.saturating_sub(fields);
         depth == 0 || (depth < MAX_DEPTH && self.fields_left > 0)
     }
 
+    /// The field for an Avro node. A union gives it one type for each branch other than null.
     fn avro(&mut self, schema: &AvroSchema, name: &str, id: NodeId, depth: usize) -> Field {
         let all = if let avro::Kind::Union(branches) = &schema.node(id).kind { &branches[..] } else { &[id] };
         let branches: Vec<NodeId> =
             all.iter().copied().filter(|id| !matches!(schema.node(*id).kind, avro::Kind::Null)).collect();
         let mut types: Vec<Type> = branches.iter().map(|id| self.avro_type(schema, *id, depth)).collect();
+        // A cell may also name its branch, as in `{"long": 5}`.
         if branches.len() > 1 {
             types.push(Type::Branch(branches.iter().map(|id| schema.node(*id).label().to_owned()).collect()));
         }
+        // The field is optional if the union had a null branch.
         match branches.len() < all.len() {
             true => Field::new(name, types, Null::Allowed, Absence::Nothing),
             false => Field::new(name, types, Null::Invalid("make its type a union with null"), Absence::Invalid),
         }
     }
 
+    /// The type of an Avro node that is no union. A logical type takes precedence over its underlying one.
     fn avro_type(&mut self, schema: &AvroSchema, id: NodeId, depth: usize) -> Type {
         let node = schema.node(id);
+        // `nanos` is the length of the unit in nanoseconds.
         let time = |kind, unit| {
             let nanos = match unit {
                 TimeUnit::Millis => MILLISECOND,
@@ -87,6 +100,7 @@ impl Builder {
             (_, avro::Kind::Record(record)) if self.enters(depth, record.fields.len()) => {
                 let field = |declared: &avro::Field| {
                     let field = self.avro(schema, &declared.name, declared.node, depth + 1);
+                    // A default of null is no value that the user needs to be warned of.
                     let default = declared.default_json().filter(|default| default != "null");
                     Field {
                         absence: if default.is_some() { Absence::Default } else { field.absence },
@@ -100,10 +114,13 @@ impl Builder {
         }
     }
 
+    /// The type of a Protobuf message. Well-known types have that of their JSON form. The unit of times is 1
+    /// nanosecond.
     fn message(&mut self, message: &MessageDescriptor, depth: usize) -> Type {
         match message.full_name().strip_prefix("google.protobuf.") {
             Some("Timestamp") => Type::Time(TimeType::new(TimeKind::Instant, 1)),
             Some("Duration" | "FieldMask" | "Value") => Type::Text,
+            // A wrapper such as `Int32Value` has the type of its only field.
             Some(name) if name.ends_with("Value") && name != "ListValue" => {
                 let inner = message.get_field(1).and_then(|field| self.protobuf_types(&field.kind(), depth).pop());
                 inner.unwrap_or(Type::Structure)
@@ -119,6 +136,7 @@ impl Builder {
         }
     }
 
+    /// The field for a Protobuf field. A map stays a `Type::Structure`, whose content only the encoder checks.
     fn protobuf(&mut self, declared: &FieldDescriptor, depth: usize) -> Field {
         let mut field = Field::new(declared.name(), vec![Type::Structure], Null::Allowed, Absence::Nothing);
         field.alias = Some(declared.json_name().to_owned());
@@ -129,12 +147,14 @@ impl Builder {
         if declared.is_list() {
             field.types = vec![Type::Array(Box::new(field.clone()))];
         } else if declared.is_required() || !has_presence(declared) {
+            // A field without presence cannot tell unset from zero, so a null would be read as 0.
             field.null = Null::Invalid("declare it optional");
             field.absence = if declared.is_required() { Absence::Invalid } else { Absence::Zero };
         }
         field
     }
 
+    /// The types that a value of this kind may have. An enum takes a name or a number.
     fn protobuf_types(&mut self, kind: &Kind, depth: usize) -> Vec<Type> {
         vec![match kind {
             Kind::Double | Kind::Float => Type::Float,
@@ -161,8 +181,10 @@ fn integer<T: Into<i128>>(min: T, max: T) -> Type {
     Type::Integer(min.into()..=max.into())
 }
 
+/// The types of a JSON Schema. `text` is its source, from which the `format` of each property is read.
 fn json_table(schema: &JsonSchema, text: &str) -> Table {
     let root: Value = serde_json::from_str(text).unwrap_or_default();
+    // The root has no name, and is required.
     let mut whole = json_field("", schema.types(), true);
     let names = schema.property_names();
     if !names.is_empty() {
@@ -177,6 +199,7 @@ fn json_table(schema: &JsonSchema, text: &str) -> Table {
         };
         whole.types.insert(0, Type::Record(names.into_iter().map(property).collect()));
     }
+    // `None` stands for the properties that the schema does not declare. None of those is required.
     let other = schema.property_types(None);
     Table { whole, other: (other != Types::NONE).then(|| json_field("", other, false)) }
 }
@@ -195,6 +218,7 @@ fn time_type(root: &Value, schema: &Value, depth: usize) -> Option<TimeType> {
     time_type(root, only, depth + 1)
 }
 
+/// The field for a property that may have the `allowed` types. One that allows everything is read as text.
 fn json_field(name: &str, allowed: Types, is_required: bool) -> Field {
     let absence = if is_required { Absence::Invalid } else { Absence::Nothing };
     if allowed == Types::ALL {

@@ -1,4 +1,8 @@
 //! `vltava setup deploy`: brings the hosts to the state of the directory. [`run`] lists the steps.
+//!
+//! The *site* is that directory on the workstation, of which there may be several copies. A host's *parts* are its node
+//! and its Connect worker. Each host stores a *stamp* with the id of its last deployment, which shows whether a copy of
+//! the site has missed one.
 
 mod rollout;
 
@@ -96,6 +100,7 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The options of a deployment that brings a longer revocation list. `first_host` gets it before the others.
     pub(super) fn for_revocation(first_host: Option<String>) -> Options {
         Options { revokes: true, first_host, ..Options::default() }
     }
@@ -120,6 +125,7 @@ pub(super) struct Outcome {
     updated: Vec<String>,
     started: Vec<(String, Part)>,
     restarted: Vec<(String, Part)>,
+    /// The hosts that were left out because their certificates are revoked.
     skipped: Vec<String>,
     has_created_admin: bool,
     /// The first problem of the cluster, or `Ok`. It is `None` if the cluster was not asked.
@@ -129,6 +135,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Adds a summary such as "restarted 3 nodes; the cluster is healthy", the advice, and the JSON fields.
     pub(super) fn add_to(&self, report: &mut Report) {
         let mut clauses = Vec::new();
         for (verb, processes) in [("started", &self.started), ("restarted", &self.restarted)] {
@@ -145,6 +152,7 @@ impl Outcome {
                 clauses.push(format!("{verb} {}", counts.join(" and ")));
             }
         }
+
         if clauses.is_empty() {
             clauses.push(match self.updated.len() {
                 0 => "no host has changed".to_owned(),
@@ -175,12 +183,15 @@ impl Outcome {
 struct Process<'a> {
     host: &'a Host,
     part: Part,
+    /// What its host has reported about its files, its disk and whether it runs.
     state: State,
+    /// Whether to keep, start or format it.
     action: Action,
 }
 
 impl Process<'_> {
     /// Runs `install` for this process alone.
+    /// `activity` is the verb of the progress line.
     fn install(&self, activity: &str, flags: &[&'static str]) -> Result<(), Failure> {
         terminal::progress(&format!("{activity} the {} on {}", self.part.noun(), self.host.name));
         ssh::install(self.host, &[self.part], flags).map(drop)
@@ -197,12 +208,16 @@ impl Process<'_> {
 }
 
 /// Deploys a site.
+/// It first checks all hosts, then stamps them and installs the files, and then starts and restarts processes.
 pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
     let (hosts, revoked) = prepare_directory(site, options)?;
+    // With `--no-ssh`, no host is contacted, so there are no stamps, processes or problems.
     let (stamps, unreachable) = if options.no_ssh { Default::default() } else { ssh::read_stamps(&hosts) };
     require_newest_copy(site, &hosts, &stamps, options)?;
     let (mut processes, mut problems) =
         if options.no_ssh { Default::default() } else { check_hosts(site, &hosts, &unreachable, options)? };
+    // A problem on one host stops the deployment, except that of a revocation list, which must reach every host that it
+    // can.
     if problems.is_empty() || options.revokes {
         problems.extend(stamp_hosts(site, &hosts, &stamps, &mut processes, options)?);
         note_changed_keys(&processes);
@@ -216,6 +231,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         install_files(&processes, options, &mut outcome)?;
     } else {
         problems.push("no host was changed".to_owned());
+        // A revoked host may mean that its revocation is what this deployment was to bring.
         problems.extend(revoked.first().map(|host| {
             let command = format!("vltava certs revoke {} {} --deploy", site.argument(), host.name);
             format!("if the revocation is not deployed yet, `{command}` installs it on the hosts without a problem")
@@ -228,6 +244,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
 
     let is_password_current = block_on_workers(async {
         let cluster = Cluster::connect(site, &hosts)?;
+        // The probe connects to TLS listeners to see that they are up.
         let probe = Probe::new(site)?;
         let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
         rollout.wait_for_reload().await;
@@ -239,6 +256,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         rollout.add_missing_rights().await?;
         rollout.start_workers().await?;
         rollout.check_health(&hosts, revoked.is_empty()).await;
+        // Whether `admin.password` has the password of `admin`, or `None` if the brokers cannot tell.
         Ok(rollout.cluster.has_saved_password().await)
     })?;
 
@@ -266,10 +284,12 @@ pub(super) fn require_possible(site: &Site, hosts: &[Host]) -> Result<(), Failur
 }
 
 /// The failures, and how to take back a node that `setup add` may have written with a mistyped name.
+/// For any other host of a cluster that has run, it says how to deploy without that host.
 fn describe_unreachable(site: &Site, unreachable: &BTreeMap<String, Failure>) -> Result<Vec<String>, Failure> {
     let mut problems: Vec<String> = unreachable.values().map(Failure::to_string).collect();
     let started = site.started_hosts()?;
     for host in site.hosts()? {
+        // Only `setup add` writes a node after the first start, and such a node is never a controller.
         let is_added = host.has(Part::Node) && !host.has_role("controller") && !started.is_empty();
         if !unreachable.contains_key(&host.name) {
             continue;
@@ -298,6 +318,7 @@ fn describe_unreachable(site: &Site, unreachable: &BTreeMap<String, Failure>) ->
 fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<Host>), Failure> {
     let all = site.hosts()?;
     let revocations = Revocations::read(site)?;
+    // A replaced host whose certificates are revoked gets new keys, so it is no longer skipped.
     for name in &options.replace {
         let host = all.iter().find(|host| host.name == *name).ok_or_else(|| site.unknown_host(name))?;
         if revocations.has_host(host)? {
@@ -309,6 +330,7 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
             return Err(site.unknown_host(name));
         }
     }
+    // Each host's directory gets copies of the revocation list and of the cluster id.
     revocations.distribute(&all)?;
     site.distribute_cluster_id(&all)?;
 
@@ -323,6 +345,9 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
     Ok((hosts, revoked))
 }
 
+/// Fails if this copy of the site has missed a deployment. With `--overwrite-newer`, it fails only if such a deployment
+/// has revoked a host that is not replaced.
+///
 /// This precedes the check of the hosts, which sends them their keys: an older copy may not know that one is stolen.
 fn require_newest_copy(site: &Site, hosts: &[Host], stamps: &Stamps, options: &Options) -> Result<(), Failure> {
     if !options.overwrite_newer {
@@ -343,11 +368,14 @@ fn stamp_hosts(
 ) -> Result<Vec<String>, Failure> {
     let has_changes = processes.iter().any(|process| process.state.has_changes);
     let mut problems = Vec::new();
+    // There is no next stamp if nothing changes and the hosts' stamps are up to date.
     let Some(next) = stamps.begin_deployment(site, has_changes)? else { return Ok(problems) };
+    // A new deployment id makes all other copies outdated, which is said once, after the first host has stored it.
     let mut needs_note = stamps.is_new(&next);
     for host in hosts {
         let is_checked = processes.iter().any(|process| process.host.name == host.name);
         let Some(expected) = stamps.0.get(&host.name).filter(|_| is_checked) else { continue };
+        // The host takes the next stamp only if it still has the expected one.
         let replacement = Replacement { expected: expected.clone(), next: next.clone() };
         if let Err(failure) = ssh::replace_stamp(host, &replacement) {
             problems.push(failure.to_string());
@@ -365,6 +393,7 @@ fn stamp_hosts(
     Ok(problems)
 }
 
+/// Warns of each host that is not deployed but whose certificates the cluster still accepts.
 fn warn_of_valid_keys(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
     for name in certificates::unrevoked_absent_hosts(site, hosts)? {
         terminal::end_progress();
@@ -395,6 +424,7 @@ fn check_hosts<'a>(
         let states = ssh::install(host, &Part::ALL, &["--check"]);
         match states.and_then(|states| require_consent(site, host, &states, options).map(|()| states)) {
             Ok(states) => processes.extend(states.into_iter().map(|(part, state)| {
+                // This is final for a worker. `plan_nodes` decides again for the nodes.
                 let action = if state.is_running { Action::Keep } else { Action::Start };
                 Process { host, part, state, action }
             })),
@@ -446,6 +476,7 @@ fn plan_nodes(site: &Site, processes: &mut [Process<'_>], options: &Options) -> 
             is_replaced: options.replace.contains(&node.host.name),
         })
         .collect();
+    // The second argument says that this directory has started a node before, so the cluster is not new.
     let decisions = plan::decide(&facts, !started.is_empty());
 
     let mut problems = Vec::new();
@@ -462,6 +493,8 @@ fn plan_nodes(site: &Site, processes: &mut [Process<'_>], options: &Options) -> 
             )),
         }
     }
+    // `Found` formats a node of a new cluster. The remaining actions format an empty disk that must copy from other
+    // nodes.
     let has_data = |node: &&mut Process<'_>| matches!(node.action, Action::Keep | Action::Start | Action::Found);
     if problems.is_empty() && !nodes.iter().any(has_data) {
         problems.push("no node has the cluster's data; mount the disks, or see docs/how-to/restore.md".to_owned());
@@ -501,6 +534,7 @@ fn install_revocations(
     let mut missed = Vec::new();
     for host in ordered {
         let own: Vec<&Process<'_>> = processes.iter().filter(|process| process.host.name == host.name).collect();
+        // A host without processes is unreachable or has failed a check, so it does not get the list.
         let mut has_list = !own.is_empty();
         for process in own.iter().filter(|process| process.state.has_changes) {
             if let Err(failure) = process.install("updating", &["--no-start"]) {
@@ -512,6 +546,7 @@ fn install_revocations(
             missed.push(host.name.as_str());
         } else if own.iter().any(|process| process.state.has_changes) {
             outcome.updated.push(host.name.clone());
+            // `options.first_host` must have reloaded the list before the next host gets it.
             if is_first(host) {
                 terminal::progress(&format!("waiting until the revocation list is in force on {}", host.name));
                 block_on_workers(async {

@@ -1,4 +1,8 @@
 //! The steps of a deployment that start and restart processes, once the hosts have their files.
+//!
+//! Each process has an `Action`. `Keep` is for one that runs, and `Start` for a stopped one. `Found` is for a node of a
+//! new cluster, which is formatted by now. `Join` is for a new broker, and `Replace` for a node that `--replace` names;
+//! both still have an empty disk.
 
 use std::time::Duration;
 
@@ -20,12 +24,14 @@ pub(super) struct Rollout<'a> {
     pub(super) site: &'a Site,
     pub(super) options: &'a Options,
     pub(super) cluster: Cluster<'a>,
+    /// A TLS client that checks whether listeners are up.
     pub(super) probe: Probe,
     pub(super) processes: &'a [Process<'a>],
     pub(super) outcome: &'a mut Outcome,
 }
 
 impl<'a> Rollout<'a> {
+    /// The nodes or the workers that have one of these actions.
     fn select(&self, part: Part, actions: &[Action]) -> Vec<&'a Process<'a>> {
         self.processes.iter().filter(|process| process.part == part && actions.contains(&process.action)).collect()
     }
@@ -42,8 +48,11 @@ impl<'a> Rollout<'a> {
         }
     }
 
+    /// Starts the stopped nodes whose disks are formatted.
     pub(super) fn start_formatted_nodes(&mut self) -> Result<(), Failure> {
         for node in self.select(Part::Node, &[Action::Keep, Action::Start, Action::Found]) {
+            // The marker records that the node may have data, so that an empty disk is not formatted later without
+            // `--replace`.
             self.site.mark_started(node.host)?;
             if node.action != Action::Keep {
                 node.install("starting", &[])?;
@@ -63,7 +72,9 @@ impl<'a> Rollout<'a> {
             // The node may be unable to serve before the next one has restarted too, so that is no failure yet.
             let limit = UNCHECKED_RESTART_TIMEOUT.min(self.options.wait());
             let what = format!("the node on {}", node.host.name);
-            let _ = wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], true).await).await;
+            let needs_replicas = true;
+            let _ =
+                wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], needs_replicas).await).await;
         }
         Ok(())
     }
@@ -75,7 +86,8 @@ impl<'a> Rollout<'a> {
         nodes
     }
 
-    /// Adds the way on to the failure of a guard, which the settings that are to be replaced may have locked out.
+    /// Adds the advice to use `--restart-now` to the failure of a check. The settings that a restart would replace may
+    /// be what denies the check's requests.
     fn with_restart_remedy(&self, failure: Failure) -> Failure {
         let flags: String =
             self.stale_nodes().iter().map(|node| format!(" --restart-now {}", node.host.name)).collect();
@@ -123,13 +135,16 @@ impl<'a> Rollout<'a> {
         let stale = self.stale_nodes();
         let is_stale = |host: &Host| stale.iter().any(|node| node.host.name == host.name);
         let nodes: Vec<&Host> = hosts.iter().filter(|host| host.has(Part::Node) && !is_stale(host)).collect();
+        // The quorum must have a leader, but the nodes need not be in all their ISRs yet.
+        let needs_replicas = false;
         wait_for("the nodes", self.options.wait(), async || {
             self.cluster.known_nodes().await?;
-            self.cluster.require_ready(&nodes, false).await
+            self.cluster.require_ready(&nodes, needs_replicas).await
         })
         .await
         .map_err(|failure| self.with_restart_remedy(failure))?;
 
+        // With `--no-ssh`, the operator has started the nodes, so no earlier step has marked them.
         if self.options.no_ssh {
             nodes.iter().try_for_each(|host| self.site.mark_started(host))?;
         }
@@ -149,6 +164,7 @@ impl<'a> Rollout<'a> {
         let limit = self.options.wait();
         for node in nodes {
             let id = node.host.node_id()?;
+            // The findings that remain are warnings, such as of a partition with one replica, which no wait can avoid.
             let findings = self.cluster.wait_until_safe_to_stop(id, limit).await;
             let findings = findings.map_err(|failure| self.with_restart_remedy(failure))?;
             if !self.options.accept_unavoidable {
@@ -156,12 +172,15 @@ impl<'a> Rollout<'a> {
             }
             node.install("restarting", &["--restart"])?;
             let what = format!("node {id} to catch up");
-            wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], true).await).await?;
+            // The node must be back in all its ISRs before the next one stops.
+            let needs_replicas = true;
+            wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], needs_replicas).await).await?;
             self.outcome.restarted.push(node.name());
         }
         Ok(())
     }
 
+    /// Creates the user `admin` and the services' ACLs if they are missing.
     pub(super) async fn add_missing_rights(&mut self) -> Result<(), Failure> {
         let limit = self.options.wait();
         let has_created = wait_for("the user admin", limit, async || self.cluster.add_missing_admin().await).await?;
@@ -176,12 +195,14 @@ impl<'a> Rollout<'a> {
             worker.install("starting", &[])?;
             self.outcome.started.push(worker.name());
         }
+        let must_join = false;
         for worker in stopped {
-            self.wait_for_worker(worker.host, false).await?;
+            self.wait_for_worker(worker.host, must_join).await?;
         }
         for worker in self.select(Part::Connect, &[Action::Keep]) {
             if worker.state.needs_restart {
-                // On a standby cluster, no worker joins.
+                // On a standby cluster, no worker joins. So a worker must join its group again only if it had joined
+                // before.
                 let had_joined = self.probe.require_joined_worker(worker.host).await.is_ok();
                 worker.install("restarting", &["--restart"])?;
                 self.wait_for_worker(worker.host, had_joined).await?;
@@ -191,6 +212,7 @@ impl<'a> Rollout<'a> {
         Ok(())
     }
 
+    /// Waits until a host's worker listens and, with `must_join`, has joined its group.
     async fn wait_for_worker(&self, host: &Host, must_join: bool) -> Result<(), Failure> {
         let name = &host.name;
         let what = format!("the worker (`ssh root@{name} journalctl -u vltava-connect` shows its log)");
@@ -201,6 +223,7 @@ impl<'a> Rollout<'a> {
         .await
     }
 
+    /// Succeeds if each TLS listener of the part completes a handshake. Which certificate it presents does not matter.
     fn require_listening(&self, host: &Host, part: Part) -> Result<(), Failure> {
         for address in listeners::addresses(host, part)? {
             self.probe.certificate(&address).map_err(Failure::new)?;
@@ -209,6 +232,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Reports the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
+    /// `is_complete` is false if a revoked host was skipped.
     pub(super) async fn check_health(&mut self, hosts: &[Host], is_complete: bool) {
         // A revocation list closes the connections that were opened with a revoked certificate, so replicas must catch up.
         let is_recovering = self.options.no_ssh || self.options.revokes || !self.outcome.started.is_empty();

@@ -23,6 +23,7 @@ impl Difference {
         let keys = all.filter(|key| pairs::value(installed, key) != pairs::value(wanted, key)).cloned().collect();
 
         let mut lower_retention = Vec::new();
+        // Both arrays have the same keys in the same order.
         if let (Some(earlier), Some(next)) = (retention(installed), retention(wanted)) {
             for ((key, earlier), (_, next)) in earlier.into_iter().zip(next) {
                 // A negative value means no limit.
@@ -39,6 +40,8 @@ impl Difference {
 /// The limits in force. `None` for a variable, or for a wrong value, which the node's own check reports.
 fn retention(properties: &Pairs) -> Option<[(&'static str, i64); 2]> {
     let is_retention = |(key, _): &(String, String)| key.starts_with("log.retention.");
+    // The retention keys go on top of a valid default configuration, so that the node's own rules resolve hours,
+    // minutes and milliseconds, whatever the other keys are.
     let mut own = Settings::zero_configuration_properties();
     own.retain(|pair| !is_retention(pair));
     own.extend(properties.iter().filter(|pair| is_retention(pair)).cloned());

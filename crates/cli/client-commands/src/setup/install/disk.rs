@@ -39,6 +39,8 @@ pub(super) struct LogDirectories {
 }
 
 impl LogDirectories {
+    /// The data directories and the metadata directory in a node's properties. Their paths must be absolute and have no
+    /// `${…}` variable.
     pub(super) fn of(properties: &Pairs, cluster_id: &str) -> Result<LogDirectories, Failure> {
         let mut paths = host::list(properties, "log.dirs");
         if paths.is_empty() {
@@ -73,6 +75,7 @@ impl LogDirectories {
     }
 
     /// With `is_formatting`, the files in an unformatted directory are those of a format that was killed.
+    /// So they do not keep it from counting as empty.
     pub(super) fn state(&self, is_formatting: bool) -> DiskState {
         let state_of = |path: &PathBuf| {
             self.state_of(path, is_formatting).unwrap_or_else(|failure| DiskState::Unusable(failure.to_string()))
@@ -80,6 +83,7 @@ impl LogDirectories {
         self.paths.iter().map(state_of).max().unwrap_or_default()
     }
 
+    /// The state of one log directory, by its `meta.properties`.
     fn state_of(&self, path: &Path, is_formatting: bool) -> Result<DiskState, Failure> {
         let shown = path.display();
         let Some(meta) = MetaProperties::read(path)? else {
@@ -109,6 +113,7 @@ impl LogDirectories {
     }
 
     /// Formats the directories that are empty, as the node's user.
+    /// `properties` is the installed `server.properties`, and `group` is that user's Unix group.
     pub(super) fn format(&self, properties: &Path, group: u32) -> Result<(), Failure> {
         // A new mount belongs to root, and everybody can read it. The worker's user must not read the topics.
         let user = system::user_of(Part::Node)?;
@@ -123,9 +128,11 @@ impl LogDirectories {
         let cluster = format!("--cluster-id={}", self.cluster_id);
         let mut arguments = ["format", &cluster, "--ignore-formatted", "--config"].map(OsStr::new).to_vec();
         arguments.push(properties.as_os_str());
+        // Without a static list of voters, `format` must be told that this node joins an existing quorum.
         if !self.has_static_quorum {
             arguments.push(OsStr::new("--no-initial-controllers"));
         }
+        // The outer error means that the command could not run, and the inner one has the output of a failed run.
         system::run_as(Part::Node, &arguments)?.map_err(|printed| Failure::new(printed).about("`vltava format` failed"))
     }
 }

@@ -3,6 +3,8 @@
 //! `record.rs` knows which files were edited on the host, `disk.rs` examines and formats the log directories, and
 //! `system.rs` calls systemd and changes the user. `requirements.rs` rejects properties that are unsafe, and
 //! `keys.rs` certificates that are unusable. `difference.rs` compares the properties.
+//!
+//! A *part* is the node or the Connect worker of a host, and a *bundle* has the wanted files of each part.
 
 mod difference;
 mod disk;
@@ -93,11 +95,14 @@ fn read_input<T: DeserializeOwned>() -> Result<T, Failure> {
         .map_err(|_| Failure::new("the input is incomplete, or is not from this version's `setup deploy`"))
 }
 
+/// `--stamp`: reports the host's stamp, which records its last deployment. If the input has a replacement, that is
+/// stored first.
 fn exchange_stamp() -> Result<Report, Failure> {
     let replacement = read_input()?;
     let _lock = lock()?;
     let stamp = history::exchange(Path::new(STAMP), replacement)?;
     let mut report = Report::new();
+    // The list is empty if the host has no stamp.
     report.set("stamps", serde_json::to_value(stamp.as_slice())?);
     Ok(report)
 }
@@ -128,13 +133,15 @@ impl State {
 }
 
 impl Install {
+    /// Examines all parts, and then installs each one unless `--check` is given. It reports their states, which
+    /// `deploy` reads.
     pub(super) fn run(self) -> Result<Report, Failure> {
         if self.stamp {
             return exchange_stamp();
         }
         let bundle = self.read_bundle()?;
         let _lock = lock()?;
-        // An edited file of one part keeps the other unchanged too.
+        // All parts are examined first, so that an edited file of one keeps the other unchanged too.
         let mut targets: Vec<Target> =
             bundle.into_iter().map(|(part, files)| Target::examine(part, files)).collect::<Result<_, _>>()?;
         // `deploy` does this itself, for all hosts before it changes the first.
@@ -193,20 +200,23 @@ impl Install {
         Ok(())
     }
 
+    /// Reads the wanted files from standard input or from the directory.
     fn read_bundle(&self) -> Result<Bundle, Failure> {
+        // The host's name is empty, because only its files are needed.
         let bundle: Bundle =
             if self.is_from_deploy() { read_input()? } else { Host::read(&self.directory, "")?.bundle(&Part::ALL)? };
 
         if bundle.is_empty() {
             return Err(Failure::usage(format!("{} has neither node/ nor connect/", self.directory.display())));
         }
+        // The names become paths that root writes, so none may lead out of the directory.
         if let Some(name) = bundle.values().flat_map(Files::keys).find(|name| !files::is_plain_name(name)) {
             return Err(Failure::new(format!("`{}` is not the name of a file", terminal::visible(name))));
         }
         Ok(bundle)
     }
 
-    /// Returns what it has done.
+    /// Writes a part's files, and formats and starts it as far as the flags allow. Returns what it has done.
     fn apply(&self, target: &mut Target) -> Result<Vec<&'static str>, Failure> {
         let mut steps = Vec::new();
         if target.installation.has_changes() {
@@ -215,6 +225,7 @@ impl Install {
         }
 
         let state = target.state()?;
+        // The record of the installation learns of a start or a format that has happened without this command.
         target.installation.observe(&state)?;
         if matches!(state.disk, DiskState::Empty(_)) && !state.is_running && (self.format || self.replace) {
             if state.has_run && !self.replace {
@@ -240,9 +251,11 @@ struct Target {
     part: Part,
     /// The Unix group of its user.
     group: u32,
+    /// The installed files, the wanted ones, and the record of earlier installs.
     installation: Installation,
     /// A worker has none.
     disks: Option<LogDirectories>,
+    /// How the wanted properties differ from the installed ones.
     difference: Difference,
 }
 
@@ -252,8 +265,10 @@ impl Target {
         let group = system::group_of(part)?;
         let file =
             |name: &str| wanted.get(name).ok_or_else(|| Failure::new(format!("{}/ lacks {name}", part.folder())));
+        // `effective` keeps the last value of a duplicate key. Its warnings are dropped.
         let (properties, _) = Properties::parse(part.properties_file(), file(part.properties_file())?)?.effective();
-        // A process does not start without the list in a directory that `install` has written.
+        // A process does not start without the revocation list in a directory that `install` has written, so that file
+        // must be present.
         file(CRL)?;
         if part == Part::Node {
             require_authorization(&properties, wanted.get("node.pem").map(Vec::as_slice))?;
@@ -266,6 +281,7 @@ impl Target {
         let directory = Path::new(part.installed_directory());
         let mut by_path: BTreeMap<PathBuf, Vec<u8>> =
             wanted.iter().map(|(name, content)| (directory.join(name), content.clone())).collect();
+        // The node's systemd unit needs a drop-in file to write outside its state directory.
         if let Some(disks) = &disks {
             by_path.extend(system::writable_paths_drop_in(&disks.written_paths()));
         }
@@ -293,6 +309,7 @@ impl Target {
     fn state(&self) -> Result<State, Failure> {
         let pid = system::main_pid(self.part)?;
         let is_formatting = self.installation.is_formatting();
+        // A worker has no disk, so it counts as formatted.
         let disk = self.disks.as_ref().map_or(DiskState::Formatted, |disks| disks.state(is_formatting));
         let has_meta_properties = self.disks.as_ref().is_some_and(LogDirectories::is_any_formatted);
         Ok(State {
@@ -306,6 +323,7 @@ impl Target {
     }
 
     /// Finds a typo before `deploy` has recorded its deployment, or has changed any host.
+    /// Only a running process is checked here, and its warnings are left to `write_files`.
     fn check_properties(&self) -> Result<(), Failure> {
         if system::main_pid(self.part)?.is_none() {
             return Ok(());
@@ -314,6 +332,7 @@ impl Target {
         self.installation.check_in_advance(self.group, &self.properties_path(), &check)
     }
 
+    /// Installs the changed files. The properties are replaced only if a running process would start again with them.
     fn write_files(&mut self) -> Result<(), Failure> {
         let part = self.part;
         let properties = self.properties_path();
@@ -326,6 +345,8 @@ impl Target {
         self.installation.apply(self.group, &properties, &check, &|| system::main_pid(part))
     }
 
+    /// Formats the empty log directories. The record brackets this, so that the files of a killed format are
+    /// recognized.
     fn format(&mut self) -> Result<(), Failure> {
         let Some(disks) = &self.disks else { return Ok(()) };
         self.installation.begin_format()?;
@@ -333,6 +354,7 @@ impl Target {
         self.installation.end_format()
     }
 
+    /// Starts or restarts the process. Fails unless its log directories are formatted for this node.
     fn start(&mut self) -> Result<(), Failure> {
         match self.state()?.disk {
             DiskState::Formatted => {}

@@ -2,6 +2,9 @@
 //!
 //! A file counts as edited if it matches neither the record nor the wanted content. Before a file is replaced, the
 //! record lists both of its versions, so a kill at any point leaves no file that looks edited.
+//!
+//! A *part* is the node or the Connect worker of a host, and `group` is its Unix group. `CRL` is `crl.pem`, the
+//! certificate revocation list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -54,11 +57,13 @@ pub(super) struct Installation {
     record: Record,
     wanted: BTreeMap<PathBuf, Vec<u8>>,
     /// The files to write or to remove, with the hashes of their present contents.
+    /// `None` is a file that does not exist yet.
     changes: BTreeMap<PathBuf, Option<String>>,
 }
 
 impl Installation {
     /// Fails if a file was edited. A file with the content of one of the `samples` was not.
+    /// `samples` are the example configurations that the package installs. It changes nothing.
     pub(super) fn examine(
         directory: &Path,
         wanted: BTreeMap<PathBuf, Vec<u8>>,
@@ -112,8 +117,10 @@ impl Installation {
     }
 
     /// Whether a node may have stored data on this host.
+    /// `has_meta_properties` is true if any of its log directories is formatted.
     pub(super) fn has_run(&self, disk: &DiskState, has_meta_properties: bool) -> bool {
         match self.record.stage {
+            // `install` has not formatted the disk, so something else has, such as a restore.
             Stage::New => has_meta_properties,
             // systemd can start a formatted node without `install`, so a disk that is empty again may have had data.
             Stage::Formatted => !self.record.is_formatting && matches!(disk, DiskState::Empty(_)),
@@ -129,6 +136,7 @@ impl Installation {
         } else if state.is_running || (self.record.stage == Stage::New && state.has_run) {
             self.mark_started()
         } else if self.record.is_formatting && state.disk == DiskState::Formatted {
+            // The format has completed, but `install` was killed before it recorded that.
             self.end_format()
         } else {
             Ok(())
@@ -152,6 +160,7 @@ impl Installation {
     fn is_read_at_start(&self, path: &Path) -> bool {
         let is_kept = self.wanted.contains_key(path) && self.record.files.contains_key(path);
         let is_reloaded = is_kept && path.extension().is_some_and(|extension| extension == "pem");
+        // Only `install` reads the file with the cluster id.
         !is_reloaded && !path.ends_with(CLUSTER_ID)
     }
 
@@ -183,11 +192,14 @@ impl Installation {
     ) -> Result<(), Failure> {
         let needs_restart = self.changes_need_restart();
         let earlier = self.record.clone();
+        // The present content of each file to put back if `check` fails. `None` is a file that does not exist.
         let mut undo = BTreeMap::new();
         // No revocation is ever taken back.
         for path in self.changes.keys().filter(|path| self.is_read_at_start(path) && !path.ends_with(CRL)) {
             undo.insert(path.clone(), files::read_if_present(path)?);
         }
+
+        // The record lists the old and the new version of each file before any is written.
         for (path, present) in &self.changes {
             let versions = self.record.files.entry(path.clone()).or_default();
             versions.extend(present.clone());
@@ -204,6 +216,7 @@ impl Installation {
                 self.write(path, content, group)?;
             }
         }
+        // The properties are checked even if only a file that they refer to has changed.
         if let Some(content) = self.wanted.get(properties).filter(|_| needs_restart) {
             let staged = files::stage(properties, content, Readers::Group(group))?;
             if let Err(rejection) = check(&staged) {
@@ -213,7 +226,7 @@ impl Installation {
             }
             files::rename(&staged, properties)?;
         }
-        // The earlier properties may have referred to these.
+        // Files are removed last, because the earlier properties may have referred to them.
         for path in self.changes.keys().filter(|path| !self.wanted.contains_key(*path)) {
             files::remove(path)?;
         }
@@ -239,6 +252,7 @@ impl Installation {
 
     /// Restores these files and their record, so that the process can start again, and taking back a typo costs no
     /// restart.
+    /// `earlier` is the record from before the change, and a content of `None` removes the file.
     fn put_back(
         &mut self,
         contents: &BTreeMap<PathBuf, Option<Vec<u8>>>,
@@ -260,17 +274,19 @@ impl Installation {
 
         // A process that has started meanwhile may have read the rejected files.
         let pid = running_pid()?;
+        // The same process as before is stale only if it was already.
         self.record.stale_pid = if pid == self.record.stale_pid { earlier.stale_pid } else { pid };
         self.save()
     }
 
-    /// The host may have the last copy of a secret or of edited properties, if the workstation's files were lost.
+    /// Copies the files that are about to be replaced or removed into `PREVIOUS`. The host may have the last copy of a
+    /// secret or of edited properties, if the workstation's files were lost.
     fn keep_previous_versions(&self) -> Result<(), Failure> {
         let previous = self.directory.join(PREVIOUS);
         for path in self.changes.keys() {
             let Ok(name) = path.strip_prefix(&self.directory) else { continue };
             let Some(present) = files::read_if_present(path)? else { continue };
-            // A renewed key has no further use, and may still be valid.
+            // A renewed key has no further use, and may still be valid, so no copy of it is kept.
             let is_pem = path.extension().is_some_and(|extension| extension == "pem");
             if self.wanted.get(path).is_some_and(|wanted| is_pem || *wanted == present) {
                 continue;
@@ -305,6 +321,8 @@ impl Installation {
 
 /// A directory from an old backup must not make a stolen key valid again, and that of another cluster must not take
 /// the host. While a CA is replaced, the file has the lists of both.
+/// So this fails unless the `wanted` revocation lists share a CA with the `present` ones, and keep all their
+/// revocations.
 fn require_same_ca_and_revocations(path: &Path, present: &[u8], wanted: &[u8]) -> Result<(), Failure> {
     let lists = |content: &[u8]| {
         let parsed = RevocationList::parse_all(&String::from_utf8_lossy(content));

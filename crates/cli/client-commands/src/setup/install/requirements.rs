@@ -28,6 +28,7 @@ pub(in crate::setup) fn require_authorization(properties: &Pairs, certificate: O
     let listed: Vec<Principal> =
         value(SUPER_USERS).split(';').filter_map(|name| Principal::parse(name.trim()).ok()).collect();
     // The node reports an unusable certificate itself.
+    // One file has both the key and the chain, and there is no password.
     let identity = certificate.and_then(|pem| tls::store::identity_of_pem(pem, pem, None).ok());
     let node_subject = identity.and_then(|identity| tls::subject(identity.chain.first()?));
     for (subject, owner) in [(Some(ADMIN_SUBJECT), "`vltava setup deploy`"), (node_subject.as_deref(), "the nodes")] {

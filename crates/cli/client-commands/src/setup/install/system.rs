@@ -1,4 +1,6 @@
 //! The host's own programs: `systemctl`, `runuser` and `id`. None is called through a shell.
+//!
+//! A *part* is the node or the Connect worker. Its systemd unit and its Unix user have the same name.
 
 use std::ffi::OsStr;
 use std::fs::Permissions;
@@ -23,6 +25,7 @@ fn execute(command: &mut Command) -> Result<Output, Failure> {
 }
 
 /// Returns the standard output of a program that succeeds, and all output of one that fails.
+/// The outer error means that the program could not be started.
 fn output(command: &mut Command) -> Result<Result<String, String>, Failure> {
     let output = execute(command)?;
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -32,6 +35,7 @@ fn output(command: &mut Command) -> Result<Result<String, String>, Failure> {
     Ok(Err(format!("{}{printed}", String::from_utf8_lossy(&output.stderr)).trim().to_owned()))
 }
 
+/// The numeric user id (`-u`) or group id (`-g`) of a part's user.
 fn id(flag: &str, part: Part) -> Result<u32, Failure> {
     let user = part.unit();
     let id = output(Command::new("id").args([flag, user]))?.ok().and_then(|printed| printed.parse().ok());
@@ -51,6 +55,7 @@ pub(super) fn group_of(part: Part) -> Result<u32, Failure> {
 /// Creates the directory of a part's files. The part can read it and not write it, and other users can do neither.
 pub(super) fn restrict_directory(directory: &Path, group: u32) -> Result<(), Failure> {
     files::create_private_directory(directory)?;
+    // The owner is root, which has the user id 0.
     std::os::unix::fs::chown(directory, Some(0), Some(group))
         .and_then(|()| std::fs::set_permissions(directory, Permissions::from_mode(0o750)))
         .map_err(|error| files::cannot("protect", directory, &error))
@@ -66,6 +71,7 @@ pub(super) fn main_pid(part: Part) -> Result<Option<u32>, Failure> {
     let printed = systemctl(&["show", "--property=MainPID", "--value", part.unit()])?;
     let pid: u32 =
         printed.parse().map_err(|_| Failure::new(format!("systemctl reports `{printed}` as a process id")))?;
+    // systemd reports 0 for a unit that has no process.
     Ok((pid != 0).then_some(pid))
 }
 
@@ -108,11 +114,11 @@ pub(super) enum Warnings {
 fn run_check(part: Part, command: &[&str], file: &Path, warnings: Warnings) -> Result<Option<String>, Failure> {
     let arguments: Vec<&OsStr> = command.iter().map(OsStr::new).chain([file.as_os_str()]).collect();
     let output = execute(&mut command_as(part, &arguments)?)?;
-    let complaints = String::from_utf8_lossy(&output.stderr);
-    for warning in warnings_in(&complaints).filter(|_| warnings == Warnings::Print) {
+    let standard_error = String::from_utf8_lossy(&output.stderr);
+    for warning in warnings_in(&standard_error).filter(|_| warnings == Warnings::Print) {
         terminal::warn(&format!("{}: {warning}", part.noun()));
     }
-    let printed = format!("{complaints}{}", String::from_utf8_lossy(&output.stdout));
+    let printed = format!("{standard_error}{}", String::from_utf8_lossy(&output.stdout));
     Ok((!output.status.success()).then(|| printed.trim().to_owned()))
 }
 
@@ -161,6 +167,7 @@ fn escape(path: &str) -> String {
     let mut escaped = String::new();
     for character in path.chars() {
         match character {
+            // systemd would expand a single `%` as a specifier.
             '%' => escaped.push_str("%%"),
             '"' | '\\' => escaped.extend(['\\', character]),
             _ if character.is_control() => escaped.extend(character.escape_default()),
