@@ -65,12 +65,15 @@ impl Format {
         let cluster = self.how.cluster_id.clone();
         let formatted = self.how.run()?;
         let version = formatted.bootstrap.metadata_version.name();
+
         let mut report = Report::new();
         if formatted.directories.is_empty() {
             report.line("all log directories are already formatted");
         }
         let mut directories = Vec::new();
         for (path, purpose) in &formatted.directories {
+            // A directory for metadata can hold topics too. That of a voter also has the quorum's members in its
+            // metadata log.
             let purpose = match purpose {
                 DirectoryUse::Data => "data",
                 DirectoryUse::Metadata => "metadata",
@@ -79,6 +82,7 @@ impl Format {
             report.line(format!("{}: formatted for cluster {cluster} ({purpose})", path.display()));
             directories.push(json!({ "path": path.display().to_string(), "use": purpose }));
         }
+
         report.set("cluster_id", cluster);
         report.set("metadata_version", version);
         report.set("directories", Value::Array(directories));
@@ -90,11 +94,15 @@ impl How {
     /// Formats the directories, and returns which were formatted.
     pub fn run(self) -> Result<Formatted, Failure> {
         let (settings, warnings) = config_file::load(Some(&self.config), &[])?;
+        // A doubtful value is valid and in force, but probably not what the operator meant. Other warnings are not
+        // printed.
         let doubts = warnings.iter().filter(|warning| matches!(warning, Warning::Doubtful { .. }));
         for warning in doubts {
             terminal::warn(&warning.to_string());
         }
-        let user = |text: &String| {
+
+        // `pairs::ask` reads the file or the environment variable that holds a password.
+        let parse_credential = |text: &String| {
             broker::scram_user(text, &pairs::ask).map_err(|reason| Failure::new(format!("--add-scram: {reason}")))
         };
         let format = broker::Format {
@@ -105,9 +113,11 @@ impl How {
             no_initial_controllers: self.no_initial_controllers,
             release_version: self.release_version,
             features: self.features,
-            scram: self.add_scram.iter().map(user).collect::<Result<_, _>>()?,
+            scram: self.add_scram.iter().map(parse_credential).collect::<Result<_, _>>()?,
         };
         let formatted = format.run(&Disk::os(), &settings, &Clock::system())?;
+
+        // A standalone voter never joins the controllers that the configuration names, so there could be two quorums.
         let is_new_voter = formatted.directories.iter().any(|(_, purpose)| *purpose == DirectoryUse::Voter);
         if format.standalone && is_new_voter && broker::names_other_controllers(&settings) {
             terminal::warn(

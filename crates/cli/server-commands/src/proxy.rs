@@ -67,6 +67,7 @@ impl Serve {
     /// Runs a proxy until it gets a signal.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
+        // `expansion` is what the proxy inherits from the certificates in `vltava.identity.dir`.
         let (pairs, expansion) = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
         let (config, warnings) = configure(pairs)?;
         let process = OwnProcess {
@@ -80,12 +81,14 @@ impl Serve {
     }
 }
 
+/// Parses the proxy's keys. The warnings include one if it would not work beside a second proxy.
 fn configure(pairs: Vec<(String, String)>) -> Result<(ProxyConfig, Vec<String>), Failure> {
     let (config, mut warnings) = ProxyConfig::from_properties(pairs).map_err(Failure::new)?;
     warnings.extend(config.peer_warning());
     Ok((config, warnings))
 }
 
+/// The configuration keys and values that the `KAFKA_REST_*` variables set.
 fn keys_of_environment() -> Result<Vec<(String, String)>, Failure> {
     let mut keys = Vec::new();
     for (name, value) in std::env::vars_os() {
@@ -97,10 +100,12 @@ fn keys_of_environment() -> Result<Vec<(String, String)>, Failure> {
     Ok(keys)
 }
 
-/// One underscore is a dot, two are an underscore, and three are a hyphen.
+/// The key that a variable stands for, or `None` if it configures something else. One underscore is a dot, two are an
+/// underscore, and three are a hyphen.
 fn key_of(variable: &str, value: &str) -> Option<String> {
     let name = variable.strip_prefix(VARIABLE_PREFIX)?;
     // Kubernetes adds variables such as `KAFKA_REST_PORT=tcp://…` for a Service with that name.
+    // Kerberos is exempt, because `sasl.kerberos.service.name` is a key.
     let is_service_link = value.starts_with("tcp://")
         || ["_TCP_", "SERVICE_"].iter().any(|part| name.contains(part) && !name.contains("KERBEROS"));
     let is_key = !is_service_link && !NOT_KEYS.iter().any(|start| name.starts_with(start));
@@ -131,10 +136,12 @@ impl HttpService for rest_proxy::Proxy {
 /// Configures the proxy inside a node. It connects to the node when it gets its first request.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let registry = setup.registry_url();
+    // The proxy reads the protocol of its Kafka clients under the prefix `client.`.
     let own = setup.properties.into_iter().map(|(key, value)| match key.as_str() {
         "security.protocol" => (format!("client.{key}"), value),
         _ => (key, value),
     });
+    // The node's own Schema Registry comes first, so that a URL among the proxy's keys overrides it.
     let (config, warnings) = configure(registry.into_iter().chain(own).collect())?;
     Ok(Configured::of::<rest_proxy::Proxy>(config, &warnings))
 }

@@ -49,7 +49,9 @@ impl Registry {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
-        let (pairs, expansion) = read_properties(Service::Registry, serve.file.as_deref(), Vec::new(), &serve.set)?;
+        let no_variables = Vec::new();
+        // `expansion` is what the registry inherits from the certificates in `vltava.identity.dir`.
+        let (pairs, expansion) = read_properties(Service::Registry, serve.file.as_deref(), no_variables, &serve.set)?;
         let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
         let process = OwnProcess {
             thread_name: "registry",
@@ -93,6 +95,7 @@ impl HttpService for schema_registry::Registry {
 
 /// Configures the registry inside a node. It connects to the node when it gets its first request.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    // The node supplies its address and protocol without a prefix, and the registry reads them under `kafkastore.`.
     let pairs = setup.properties.into_iter().map(|(key, value)| match key.as_str() {
         "bootstrap.servers" | "security.protocol" => (format!("kafkastore.{key}"), value),
         _ => (key, value),

@@ -1,5 +1,8 @@
 //! Tests whether a bucket's owner of release 0.1.0 still runs. An idle one leaves no trace in the bucket, so this
 //! connects to the listeners in its backup. It sends no credentials.
+//!
+//! The owner is the one cluster that may write to a bucket. A restore or a claim must not take the bucket while it
+//! runs.
 
 use std::time::Duration;
 
@@ -12,7 +15,9 @@ use wire::frame::{decode_response, request_frame};
 use wire::{ApiVersionsRequest, MetadataRequest, MetadataResponse, Request};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Kafka's id of the security protocol PLAINTEXT.
 const PLAINTEXT: i16 = 0;
+/// The version of the Metadata request. Its response has the cluster id.
 const METADATA_VERSION: i16 = 4;
 const MAX_RESPONSE_BYTES: u32 = 1 << 20;
 
@@ -21,12 +26,14 @@ pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Fai
     let Some(owner) = broker::silent_owner(store).await?.filter(|owner| owner.cluster_id != own_id) else {
         return Ok(());
     };
+    // All listeners are probed at once. A probe returns its address if the owner responds there.
     let mut probes = JoinSet::new();
     for endpoint in owner.endpoints {
         let cluster_id = owner.cluster_id.clone();
         probes.spawn(tokio::time::timeout(TIMEOUT, async move {
             let host = endpoint.host.to_string();
             let stream = TcpStream::connect((host.as_str(), endpoint.port)).await.ok()?;
+            // Another cluster may have taken over the address, so the cluster id is compared where it can be read.
             if endpoint.security_protocol == PLAINTEXT {
                 read_cluster_id(stream).await.filter(|id| *id == cluster_id)?;
             } else {
@@ -36,6 +43,7 @@ pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Fai
         }));
     }
     while let Some(probed) = probes.join_next().await {
+        // A timeout or a failed probe counts as a stopped broker.
         if let Ok(Ok(Some(address))) = probed {
             return Err(Failure::new(format!(
                 "cluster {} is running on this bucket, because its broker at {address} responds; stop it, rehearse a \
@@ -47,11 +55,15 @@ pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Fai
     Ok(())
 }
 
+/// Sends one request. `None` if it cannot be encoded or written.
 async fn send<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> Option<()> {
-    let frame = request_frame(0, Some("vltava-restore"), version, request).and_then(wire::Encoded::into_bytes);
+    let correlation_id = 0;
+    let frame =
+        request_frame(correlation_id, Some("vltava-restore"), version, request).and_then(wire::Encoded::into_bytes);
     stream.write_all(&frame.ok()?).await.ok()
 }
 
+/// The cluster id in a broker's Metadata response. The request asks for no topics. `None` after any failure.
 async fn read_cluster_id(mut stream: TcpStream) -> Option<String> {
     send(&mut stream, METADATA_VERSION, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
     let length = stream.read_u32().await.ok().filter(|length| *length <= MAX_RESPONSE_BYTES)?;
@@ -64,7 +76,9 @@ async fn read_cluster_id(mut stream: TcpStream) -> Option<String> {
 
 /// A secured listener does not reveal its cluster, so any response counts, also a TLS alert. A connection alone does
 /// not, because a load balancer accepts one without a broker.
+/// Returns `Some` once a first byte has arrived.
 async fn await_response(mut stream: TcpStream) -> Option<()> {
-    send(&mut stream, 0, &ApiVersionsRequest::default()).await?;
+    let version = 0;
+    send(&mut stream, version, &ApiVersionsRequest::default()).await?;
     stream.read_u8().await.ok().map(drop)
 }

@@ -1,4 +1,7 @@
 //! `vltava store`: checks an object store, claims it for a cluster, and lists what it holds without need.
+//!
+//! A store's owner is the one cluster that may write to it. Its incarnation is a number that rises with each restore or
+//! claim of the store.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -124,6 +127,7 @@ impl Store {
                 Verb::Dismiss(dismiss) => dismiss.run(&store).await,
             }
         };
+        // `explained` prints this text if the work takes long.
         let report = runtime.block_on(terminal::waiting::explained("waiting for the object store", work))?;
         Ok(report.print(target.json)?)
     }
@@ -136,6 +140,7 @@ impl Claim {
         claim.incarnation = self.incarnation.into();
         claim.accept_loss = self.accept_loss;
         claim.take_over = self.take_over;
+        // The claim cannot see from the store whether an idle owner of release 0.1.0 runs, so its listeners are probed.
         if !self.take_over {
             crate::silent_owner::check_stopped(store, &self.cluster_id).await?;
         }
@@ -162,6 +167,8 @@ impl Claim {
     }
 }
 
+/// Lists the offsets that a claim has given up: those of the objects that it set aside, and those that the partitions'
+/// leaders report as missing from the store.
 async fn describe_losses(store: &bucket_client::Store, claimed: &broker::Claimed, report: &mut Report) {
     // The claim has succeeded, whatever happens to these reads.
     let reported = broker::reported_losses(store, claimed.incarnation).await.unwrap_or_default();
@@ -180,6 +187,7 @@ async fn describe_losses(store: &bucket_client::Store, claimed: &broker::Claimed
             json!({ "topic": loss.topic, "partition": loss.partition, "start": start, "end": end, "cause": loss.cause }),
         );
     }
+    // An empty table says that no record was lost, which is known only when all leaders have reported.
     if reported.is_complete || !table.is_empty() {
         report.table(&table, "no record was lost");
     }
@@ -221,6 +229,8 @@ impl Dismiss {
 }
 
 impl Check {
+    /// Runs the store's test requests and reports each. The store is ready if all succeed and it does not belong to
+    /// another cluster than the node with these `keys`.
     async fn run(store: &bucket_client::Store, keys: &BTreeMap<String, String>) -> Report {
         let steps = store.check().await;
         let mut report = Report::new();
@@ -242,6 +252,7 @@ impl Check {
 
         let mut is_ready = steps.iter().all(|step| step.result.is_ok());
         report.table(&table, "");
+        // These are settings of the bucket or the client that cost money without need.
         let warnings = if is_ready { store.cost_warnings().await } else { Vec::new() };
         for warning in warnings.iter() {
             report.line(format!("warning: {warning}"));
@@ -283,6 +294,7 @@ fn store_config(keys: &BTreeMap<String, String>) -> Result<StoreConfig, Failure>
 }
 
 impl Target {
+    /// The keys that configure the store. Later sources win: the file, the variables, the URL, and `--set`.
     fn keys(&self) -> Result<BTreeMap<String, String>, Failure> {
         let url = self.source.clone().filter(|source| source.contains("://"));
         let file = self.source.as_ref().filter(|_| url.is_none());
@@ -292,7 +304,11 @@ impl Target {
         }
         keys.extend(url.map(|url| ("vltava.store.url".to_owned(), url)));
         keys.extend(config_file::arguments("--set", &self.set)?);
+
+        // This replaces the variables of config providers, and converts values with units to plain numbers.
         let keys = config::units::all_plain(pairs::resolved(keys)?);
+        // Only the store's keys are validated. The names below `vltava.store.option.` are free, so they have no
+        // definitions.
         for (key, value) in &keys {
             if key.starts_with("vltava.store.") && !key.starts_with("vltava.store.option.") {
                 config::validate(Scope::Broker, key, value)?;

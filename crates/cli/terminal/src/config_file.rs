@@ -18,11 +18,11 @@ pub fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warnin
     for (key, value) in arguments("--set", set)? {
         pairs::set(&mut pairs, &key, &value);
     }
-    let (settings, more) = check(pairs, &mut warnings)?;
+    let (settings, key_warnings) = check(pairs, &mut warnings)?;
     // Do not warn about the keys that a node without a file sets itself.
-    let is_users =
+    let is_set_by_user =
         |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
-    warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
+    warnings.extend(key_warnings.into_iter().filter(|warning| is_set_by_user(warning.key())));
     Ok((settings, warnings))
 }
 
@@ -40,11 +40,14 @@ pub fn arguments(flag: &str, arguments: &[String]) -> Result<Pairs, Failure> {
 pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings, Vec<Warning>), Failure> {
     let written = pairs.clone();
     warnings.extend(look_up(&mut pairs)?);
-    let (settings, more) = Settings::from_properties(&pairs).map_err(|errors| {
+    let (settings, key_warnings) = Settings::from_properties(&pairs).map_err(|errors| {
         // A value from a config provider may be a secret.
+        // `is_shown` is true if resolving the variables has left the key's value as it was written.
         let is_shown = |key: &str| written.iter().zip(&pairs).all(|(before, now)| before.0 != key || before == now);
         Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
     })?;
+
+    // The JAAS file and Strimzi's options in the environment can add logins. The keys are then parsed again.
     let logins = login_file::of_node(&settings)?;
     let has_logins = !logins.is_empty();
     pairs.extend(logins);
@@ -52,7 +55,7 @@ pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings,
         true => Settings::from_properties(&pairs).map_err(Failure::all)?.0,
         false => settings,
     };
-    Ok((settings, more))
+    Ok((settings, key_warnings))
 }
 
 /// The settings of a client in a properties file, with the variables of config providers resolved.

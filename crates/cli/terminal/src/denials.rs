@@ -1,4 +1,6 @@
 //! Collects the denials among the errors that a command prints. `grants.rs` turns them into advice at its end.
+//!
+//! A denial is a missing permission: a resource and the operations on it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -36,6 +38,7 @@ fn noticed() -> MutexGuard<'static, Noticed> {
     NOTICED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Keeps the settings of the command's first connection, with which the advice looks up the principal.
 pub(crate) fn set_connection(pairs: &[(String, String)]) {
     CONNECTION.get_or_init(|| pairs.to_vec());
 }
@@ -61,6 +64,8 @@ pub(crate) fn notice(error: &str) {
     if is_denial_of_another(error) {
         return;
     }
+    // A denial that names its operation is best. Next is a service's, and last a bare error code, which has only the
+    // type of the resource.
     if let Some(denial) = Denial::in_error(error) {
         return add(denial);
     }

@@ -59,6 +59,7 @@ impl Failure {
     /// Prints the messages to standard error, and returns the exit code.
     pub fn report(self) -> ExitCode {
         for message in self.messages {
+            // An authorization error is recorded, so that the command can end with advice on the missing ACL.
             crate::denials::notice(&message);
             screen::error(&if self.is_one_line { screen::visible(&message) } else { message });
         }
@@ -82,8 +83,10 @@ impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
         // A cluster's error gets the same text whether the whole request has failed or only a part.
         let error: &(dyn std::error::Error + 'static) = &error;
+        // `explain` takes an `AdminError`, so that is the type of the downcast. It adds the meaning and a remedy.
         let failure =
             error.downcast_ref().map_or_else(|| Failure::new(error), |refused| Failure::new(explain(refused)));
+        // These errors of the client can quote names from the cluster.
         let is_one_line = error.is::<AdminError>()
             || error.is::<ConsumerError>()
             || error.is::<CommitError>()

@@ -73,6 +73,8 @@ const MONITORING: [&str; 2] = ["cluster health", "cluster safe-to-stop"];
 
 /// Prints the grants for the recorded denials to standard error. Must not be called within a runtime.
 pub fn advise(matches: &ArgMatches) {
+    // `denials` name their operations, `of_services` come from HTTP services, and `others` are error texts with only
+    // the type of the resource.
     let Noticed { known: mut denials, of_services, others } = crate::denials::take();
     for (principal, denial) in of_services.iter().take(MAX_GRANTS) {
         print(Some(principal), denial);
@@ -82,6 +84,7 @@ pub fn advise(matches: &ArgMatches) {
     if MONITORING.contains(&command.as_str()) && !others.is_empty() {
         return print_monitor(crate::denials::connection().and_then(principal).as_deref());
     }
+    // The table supplies the operations for the other errors, and the command's arguments supply the names.
     for (kind, error) in others {
         denials.extend(needed(&command, arguments, kind, &error));
     }
@@ -95,6 +98,7 @@ pub fn advise(matches: &ArgMatches) {
     }
 }
 
+/// Prints the command that grants a missing permission, with a warning if that is Alter on the cluster.
 fn print(principal: Option<&str>, denial: &Denial) {
     let subject = principal.unwrap_or("the principal");
     let grant = denial.grant(principal);
@@ -126,6 +130,7 @@ fn subcommand(mut matches: &ArgMatches) -> (String, &ArgMatches) {
 
 /// The permissions that an error stands for. Of the resources in the arguments, those count that the error names.
 fn needed(command: &str, arguments: &ArgMatches, kind: ResourceType, error: &str) -> Vec<Denial> {
+    // A row applies to the whole command, or to all commands that start with its single word.
     let is_match = |need: &&Need| need.1 == kind && (need.0 == command || Some(need.0) == command.split(' ').next());
     let Some(&(_, _, operations, ids)) = NEEDS.iter().find(is_match) else { return Vec::new() };
     let denial = |name: &str| Denial { kind, name: name.to_owned(), operations: operations.to_vec() };
@@ -140,6 +145,7 @@ fn needed(command: &str, arguments: &ArgMatches, kind: ResourceType, error: &str
         names = names.into_iter().filter_map(|name| name.split(':').next()).collect();
         names.retain(|name| types::validate_topic_name(name).is_ok());
     }
+    // An error about one resource has its name before a colon. If it names none, each may have been denied.
     let is_named = |name: &&str| error.contains(&format!(" {name}:"));
     if names.iter().any(is_named) {
         names.retain(is_named);
@@ -148,6 +154,7 @@ fn needed(command: &str, arguments: &ArgMatches, kind: ResourceType, error: &str
 }
 
 /// The principal as a broker reports it. Apache Kafka does not, and there a password's user is the usual one.
+/// `None` if neither is known, or after any error.
 fn principal(connection: &[(String, String)]) -> Option<String> {
     let found = block_on(async {
         let (config, _) = AdminConfig::from_properties(connection.iter().cloned())?;

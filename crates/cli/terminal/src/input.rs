@@ -28,6 +28,7 @@ pub fn secret_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
     }
     note_if_typed();
     let mut bytes = Vec::new();
+    // One byte more than the limit shows that the input is too large.
     io::stdin().take(limit as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > limit {
         return Err(Failure::new(format!("standard input is larger than the limit of {limit} bytes")));
@@ -57,6 +58,7 @@ pub fn json(bytes: &[u8]) -> Result<Value, String> {
 pub fn document(bytes: &[u8]) -> Result<String, String> {
     // For the schema parsers only LF ends a `//` comment, so with CR it would hide the rest of the file.
     let text = text::unix_line_ends(&text::decode_exactly(bytes).map_err(|error| error.to_string())?);
+    // Of the trailing white space and control characters, only ASCII white space is kept.
     let (content, end) = text.split_at(text.trim_end_matches(|c: char| c.is_whitespace() || c.is_control()).len());
     Ok(content.chars().chain(end.chars().filter(char::is_ascii_whitespace)).collect())
 }
@@ -65,10 +67,13 @@ pub fn document(bytes: &[u8]) -> Result<String, String> {
 pub fn without_comments(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
     let mut rest = text;
+    // `nesting` tracks whether a string is open, in which `//` and `/*` start no comment.
     let mut nesting = data::json::Nesting::default();
     while let Some(first) = rest.chars().next() {
+        // Each step takes a whole comment or one character. `length` is its size in bytes.
         let (length, is_comment) = match (nesting.is_in_string(), rest.as_bytes()) {
             (false, [b'/', b'/', ..]) => (rest.find(['\n', '\r']).unwrap_or(rest.len()), true),
+            // The 4 bytes are the two delimiters. An unterminated comment is kept, so that the JSON parser rejects it.
             (false, [b'/', b'*', ..]) => rest[2..].find("*/").map_or((rest.len(), false), |end| (end + 4, true)),
             _ => (first.len_utf8(), false),
         };

@@ -32,6 +32,7 @@ const SERVICE_VARIABLES: [(&[&str], &[&str]); 2] = [
     (&["proxy", "kafka-rest-start"], &["JAVA_OPTS", "KAFKAREST_JMX_OPTS", "KAFKA_REST_OPTS", "KAFKAREST_OPTS"]),
     (&["registry"], &["SCHEMA_REGISTRY_JMX_OPTS", "SCHEMA_REGISTRY_OPTS"]),
 ];
+/// The entry of `SERVICE_VARIABLES` for this process's command. `apply` sets it.
 static OWN_VARIABLES: OnceLock<&[&str]> = OnceLock::new();
 
 const TRUST_STORE: &str = "javax.net.ssl.trustStore";
@@ -131,6 +132,7 @@ impl JavaOptions {
         JavaOptions::read(&variable)
     }
 
+    /// Reads the options in rising precedence. `variable` looks up an environment variable.
     pub(crate) fn read(variable: &dyn Fn(&str) -> Option<String>) -> JavaOptions {
         let own = OWN_VARIABLES.get().copied().unwrap_or_default();
         let mut all = Vec::new();
@@ -166,12 +168,14 @@ impl JavaOptions {
         let has_other_keys = variable(KEY_ID).is_some_and(|id| Some(id.as_str()) != self.get("aws.accessKeyId"));
         let given = AS_VARIABLES.iter().filter_map(|(property, name)| Some((*property, *name, self.get(property)?)));
         let missing = given.filter(|(property, name, value)| match variable(name) {
+            // Only Kerberos's property overrides a variable that is set.
             Some(current) => *property == KRB5_CONF && current != *value,
             None => !(has_other_keys && AWS_KEYS.contains(name)),
         });
         missing.map(|(_, name, value)| (name, value)).collect()
     }
 
+    /// The CAs in Java's default trust store, or why they cannot be read. `None` if no option names one.
     fn trust_store(&self) -> Option<Result<Roots, String>> {
         let path = self.get(TRUST_STORE).filter(|path| !path.is_empty())?;
         let read = || {
@@ -184,21 +188,24 @@ impl JavaOptions {
         Some(read())
     }
 
-    /// A value is never shown, because it may be a password.
+    /// A warning for each option that has no effect. A value is never shown, because it may be a password.
     fn warnings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
         let mut warnings = Vec::new();
         for (source, name, _) in self.properties().filter(|(_, name, _)| !ACCEPTED.contains(name)) {
             let remedy = match AS_VARIABLES.iter().find(|(property, _)| *property == name) {
+                // The variable has the property's value, so the property works.
                 Some((_, own)) if variable(own).as_deref() == self.get(name) => continue,
                 Some((_, own)) => format!("the AWS_* variables take precedence; set {own} instead"),
                 None => match IGNORED.iter().find(|(start, _)| name.starts_with(start)) {
                     Some((_, remedy)) => (*remedy).to_owned(),
+                    // Properties in neither table, such as those that tune the JVM, need no warning.
                     None => continue,
                 },
             };
             warnings.push(format!("-D{name} in {source} has no effect: {remedy}"));
         }
 
+        // The JVM would read further options from such a file.
         let is_file = |word: &str| word.starts_with('@') || word.starts_with("-XX:VMOptionsFile=");
         for (source, word) in self.0.iter().filter(|(_, word)| is_file(word)) {
             warnings.push(format!("{word} in {source} is not read: put its -D options into {source}"));
@@ -211,6 +218,7 @@ impl JavaOptions {
 }
 
 /// Splits a text at white space. With `has_quotes`, quotes keep a word together, and are removed.
+/// Consecutive white space gives empty words.
 fn words(text: &str, has_quotes: bool) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -232,14 +240,17 @@ fn words(text: &str, has_quotes: bool) -> Vec<String> {
 /// If a library needs a variable, this executes the program again. Changing the environment of a running process would
 /// need `unsafe`.
 pub fn apply(arguments: &[OsString]) -> Result<(), Failure> {
+    // The command is the program's own name, as for `kafka-rest-start`, or its first argument.
     let commands = Vec::from_iter(arguments.iter().take(2).filter_map(|word| Path::new(word).file_stem()?.to_str()));
     let own = SERVICE_VARIABLES.iter().find(|(names, _)| names.iter().any(|name| commands.contains(name)));
     OWN_VARIABLES.get_or_init(|| own.map_or(&[], |(_, variables)| variables));
+    // The HTTP clients use Java's trust store in place of the system's, if the options name a usable one.
     http_client::replace_system_roots(|| JavaOptions::of_process().trust_store()?.ok());
 
     let options = JavaOptions::of_process();
     let missing = options.missing_variables(&variable);
     let (Some((name, arguments)), Some((first, _))) = (arguments.split_first(), missing.first()) else { return Ok(()) };
+    // `exec` returns only if it fails. The new process finds no variable missing, so it does not restart again.
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program).arg0(name).args(arguments).envs(missing.iter().copied()).exec(),
         Err(error) => error,

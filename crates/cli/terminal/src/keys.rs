@@ -36,7 +36,8 @@ impl Keys {
     }
 }
 
-/// Returns the mode before.
+/// Makes the terminal pass on each key without echo, and returns the mode before. `None`, with nothing changed, without
+/// a terminal or in a background job.
 fn pass_keys() -> Option<Termios> {
     // Changing the mode would stop a background job.
     if termios::tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != rustix::process::getpgrp()) {
@@ -44,6 +45,7 @@ fn pass_keys() -> Option<Termios> {
     }
     let earlier = termios::tcgetattr(io::stdin()).ok()?;
     let mut mode = earlier.clone();
+    // Without line buffering (`ICANON`), and with `VMIN` at 1, a read returns as soon as one byte is typed.
     mode.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
     mode.special_codes[SpecialCodeIndex::VMIN] = 1;
     termios::tcsetattr(io::stdin(), OptionalActions::Now, &mode).ok()?;

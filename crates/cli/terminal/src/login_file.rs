@@ -19,9 +19,11 @@ use crate::java_options::{JavaOptions, variable};
 const PROPERTY: &str = "java.security.auth.login.config";
 
 /// What the file adds to a node's settings.
+/// That is a `sasl.jaas.config` for each SASL listener and mechanism that has none.
 pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     let mut missing = Vec::new();
     let listeners = settings.listeners();
+    // Each pair of a listener's name and a SASL mechanism that needs a login.
     let mut used = Vec::new();
     for listener in listeners.all.iter().filter(|listener| listener.security_protocol.has_sasl()) {
         let enabled = settings.listener_value(&listener.name, None, "sasl.enabled.mechanisms");
@@ -42,6 +44,7 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
         let listener = listener.to_lowercase();
         let key = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name().to_lowercase());
         if settings.explicit(&key).is_none() {
+            // The key to set, the listener's own section in the file, and the mechanism whose login module it needs.
             missing.push((key, format!("{listener}.KafkaServer"), mechanism));
         }
     }
@@ -57,7 +60,8 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     found.collect()
 }
 
-/// In Java, this property overrides the default realm, which decides whom the name rule DEFAULT accepts.
+/// Fails if `java.security.krb5.realm` differs from the default realm in krb5.conf. In Java, this property overrides
+/// the default realm, which decides whom the name rule DEFAULT accepts.
 fn check_realm() -> Result<(), Failure> {
     let options = JavaOptions::of_process();
     let Some((source, realm)) = options.find("java.security.krb5.realm") else { return Ok(()) };
@@ -74,13 +78,16 @@ fn check_realm() -> Result<(), Failure> {
 /// file.
 pub fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
     add_from_file(pairs)?;
+    // Strimzi's OAuth classes also take options from the environment.
     crate::strimzi_options::add(pairs);
     Ok(())
 }
 
+/// Appends `sasl.jaas.config` from the file's section `KafkaClient`, if the client uses SASL and has no login.
 fn add_from_file(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
     let value = |key: &str| pairs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());
     let has_sasl = value("security.protocol").is_some_and(|protocol| protocol.to_uppercase().starts_with("SASL_"));
+    // GSSAPI is Kafka's default mechanism.
     let mechanism = value("sasl.mechanism").map_or(Some(Mechanism::Gssapi), Mechanism::parse_for_client);
     let own = value("sasl.jaas.config").or(value("sasl.username")).or(value("sasl.kerberos.keytab"));
     let (true, None, Some(mechanism)) = (has_sasl, own, mechanism) else { return Ok(()) };
@@ -93,6 +100,7 @@ fn add_from_file(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
 pub fn add_to_prefixed_client(pairs: &mut Vec<(String, String)>, prefix: &str, inherits: bool) -> Result<(), Failure> {
     let mut own = if inherits { pairs.clone() } else { Vec::new() };
     own.extend(pairs.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))));
+    // `add_from_file` only appends, so the entries from this index on are new.
     let given = own.len();
     add_from_file(&mut own)?;
     pairs.extend(own.drain(given..).map(|(key, value)| (format!("{prefix}{key}"), value)));
@@ -123,6 +131,7 @@ impl LoginFile {
     }
 
     /// The login for a mechanism in the first of these sections that exists, in the form of `sasl.jaas.config`.
+    /// `None` if there is no such section, or if it lacks the mechanism's login module.
     fn login(&self, names: &[&str], mechanism: Mechanism) -> Option<Result<String, Failure>> {
         let modules = names.iter().find_map(|name| self.sections.get(*name))?;
         let mut module = modules.iter().find(|module| module.class == mechanism.login_module())?.clone();
@@ -169,7 +178,7 @@ fn property(name: &str, options: &JavaOptions) -> Option<String> {
     })
 }
 
-/// A second equals sign leaves out Java's own file, and the name may be an address.
+/// The path of the JAAS file in the options. Java accepts `==FILE`, which leaves out its own file, and a `file:` URL.
 fn path_in(options: &JavaOptions) -> Option<&str> {
     let value = options.get(PROPERTY)?;
     let value = value.strip_prefix('=').unwrap_or(value);

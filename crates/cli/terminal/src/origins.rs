@@ -1,6 +1,8 @@
 //! Which URLs may get a command's Kafka login: the `https` origins in the profile or the file that has the login.
 //!
 //! A URL from a flag or a variable is often pasted, or left over from another cluster, so it adds no origin.
+//!
+//! An origin is a URL's scheme, host and port. A profile is a saved file of client settings.
 
 use reqwest::Url;
 
@@ -21,14 +23,17 @@ const PROOFS: [&[&str]; 3] = [
 impl Origins {
     /// The arguments are the sources of settings in rising precedence.
     pub(crate) fn of(profile: &Pairs, variables: &Pairs, file: &Pairs, flags: &Pairs) -> Origins {
+        // `true` marks a source that is saved in a file.
         let sources = [(profile, true), (variables, false), (file, true), (flags, false)];
 
         // A saved secret belongs to its own file's URLs. One from a variable or a flag is meant for this command.
+        // The owners are the saved sources whose secrets are in effect. An origin must be listed by all of them.
         let mut owners = Vec::new();
         for keys in PROOFS {
             let last = sources.iter().rfind(|(pairs, _)| keys.iter().any(|key| value(pairs, key).is_some()));
             owners.extend(last.filter(|(_, is_saved)| *is_saved).map(|(pairs, _)| *pairs));
         }
+        // The Schema Registry gets the Kafka login only on request, with `SASL_INHERIT`.
         let credentials_source = sources.iter().rev().find_map(|(pairs, _)| value(pairs, CREDENTIALS_SOURCE_KEY));
         let registry_key = credentials_source.filter(|source| *source == SASL_INHERIT).map(|_| URL_KEY);
 
@@ -50,6 +55,7 @@ impl Origins {
     }
 }
 
+/// The `https` URLs that these settings list under `key`.
 fn listed<'a>(pairs: &'a Pairs, key: &str) -> impl Iterator<Item = Url> + use<'a> {
     let urls = split(value(pairs, key).unwrap_or_default()).filter_map(|url| Url::parse(url).ok());
     urls.filter(|url| url.scheme() == "https")

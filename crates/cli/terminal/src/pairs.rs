@@ -67,7 +67,8 @@ pub fn look_up(pairs: &mut [(String, String)]) -> Result<Vec<Warning>, Failure> 
     resolve_variables(pairs, &ask).map_err(Failure::all)
 }
 
-/// Reads a value from the environment or from a file. The error continues a sentence.
+/// Reads an environment variable, a file's content, or the path that a link resolves to. The error is a clause for the
+/// caller's message.
 pub fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
     match what {
         Elsewhere::Variable(name) => {

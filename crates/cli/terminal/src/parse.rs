@@ -62,6 +62,7 @@ pub fn days(text: &str) -> Result<u16, String> {
     days.ok_or_else(|| "expected 1 to 65535 days, as in 30, 30d or 4w".to_owned())
 }
 
+/// Parses a bare number, or converts a duration with a unit to a number of units of `unit_ms` milliseconds.
 fn count_of<T: FromStr>(text: &str, unit_ms: i64) -> Option<T> {
     text.parse().ok().or_else(|| units::in_units(text, unit_ms)?.to_string().parse().ok())
 }
@@ -105,6 +106,7 @@ pub fn topic_and_partitions(text: &str) -> Result<(String, Option<Vec<i32>>), St
 }
 
 /// `TOPIC:PARTITION=VALUE`.
+/// `value` parses the part after the equals sign, and `expected` describes that part in error messages.
 pub fn partition_and<T>(
     text: &str,
     expected: &str,
@@ -115,7 +117,7 @@ pub fn partition_and<T>(
     Ok((partition(left.trim())?, right))
 }
 
-/// `TOPIC:PARTITION=OFFSET`.
+/// `TOPIC:PARTITION=OFFSET`. The offset -1 is accepted, because it stands for all records in `topics delete-records`.
 pub fn partition_and_offset(text: &str) -> Result<(TopicPartition, i64), String> {
     partition_and(text, "an offset", |offset| offset.parse().ok().filter(|offset| *offset >= -1))
 }

@@ -34,6 +34,7 @@ impl Password {
             (None, Some(variable)) => std::env::var(variable).map_err(|_| {
                 Failure::new(format!("the environment variable {variable} is not set or is not valid UTF-8"))
             })?,
+            // clap requires one of the two flags.
             (None, None) => String::new(),
         };
         match text.lines().next() {

@@ -35,9 +35,11 @@ pub fn name(text: &str) -> Result<String, String> {
 
 /// True for the settings whose values are never displayed. An unknown key may be a misspelt secret.
 pub fn is_secret(key: &str, value: &str) -> bool {
+    // These values are shown, unless a URL has user information, a query or a fragment, which can hold a credential.
     if key == URL_KEY || is_service_key(key) || key == CREDENTIALS_SOURCE_KEY {
         return value.contains(['@', '?', '#']);
     }
+    // The masker knows the secret keys, and finds secrets inside other values.
     let masker = config::secrets::Masker::default();
     !is_known_key(key) || masker.is_secret(key) || !masker.find(key, value).is_empty()
 }
@@ -87,6 +89,7 @@ impl Store {
             return Ok(None);
         }
         let line = text::first_line(&input::bytes(&file, config::MAX_FILE_BYTES)?).map_err(|error| error.to_string());
+        // An empty line means that no profile is current. Any other must be a valid name.
         let current = line.and_then(|line| Some(line.trim()).filter(|text| !text.is_empty()).map(name).transpose());
         current.map_err(|reason| Failure::new(reason).about(file.display()))
     }
@@ -109,6 +112,7 @@ impl Store {
         self.require(name)?;
         let file = self.file(name);
         let pairs = pairs::properties(&file)?;
+        // The mask has the permission bits of the group and of other users.
         let is_shared = file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
         if is_shared && pairs.iter().any(|(key, value)| is_secret(key, value)) {
             screen::warn(&format!("other users can read the secrets in {}; run `chmod 600` on it", file.display()));

@@ -52,6 +52,8 @@ pub fn note(message: &str) {
     let _ = io::stderr().write_all(format!("{message}\n").as_bytes());
 }
 
+/// Prints a message after a label such as `error:`. It is truncated, and its invisible characters other than line feeds
+/// are escaped.
 fn say(word: &str, message: &str) {
     let word = if colours(&io::stderr()) { format!("{RED}{word}{PLAIN}") } else { word.to_owned() };
     let shown = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
@@ -87,6 +89,7 @@ pub fn inert(text: &str) -> Cow<'_, str> {
 
 /// JSON for standard output. On a terminal, the control characters that JSON allows in strings are escaped as well.
 pub fn json(text: String) -> String {
+    // The JSON encoder has escaped the control characters below the space already.
     let is_selected = |character: char| character > '~' && is_unsafe(character);
     if !is_displayed() || !text.contains(is_selected) {
         return text;
@@ -109,6 +112,7 @@ pub fn append_escaped(output: &mut Vec<u8>, bytes: &[u8]) {
 pub fn progress(message: &str) {
     let mut err = io::stderr().lock();
     if err.is_terminal() {
+        // The sequence returns to the start of the line and erases it.
         let _ = write!(err, "\r\x1b[K{message}");
         let _ = err.flush();
     }

@@ -15,6 +15,7 @@ pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
+    /// When the first stop signal arrived.
     asked: Option<Instant>,
 }
 
@@ -25,7 +26,8 @@ impl Stop {
         Ok(Stop { interrupt: interrupt?, terminate: terminate?, hangup: None, asked: None })
     }
 
-    /// Also stops on SIGHUP, unless that is ignored, as under `nohup`. Only Linux reports this without unsafe code.
+    /// Also stops on SIGHUP, unless that is ignored, as under `nohup`. Only Linux reports the ignored signals without
+    /// unsafe code, so elsewhere this adds nothing.
     pub fn with_hangup(self) -> io::Result<Stop> {
         #[expect(clippy::disallowed_methods, reason = "it is no file on a disk")]
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -35,7 +37,7 @@ impl Stop {
         Ok(Stop { hangup: hangup.transpose()?, ..self })
     }
 
-    /// Waits for a stop signal.
+    /// Waits for a stop signal. It returns at once if one has arrived before.
     pub async fn asked(&mut self) {
         if self.asked.is_none() {
             self.signal().await;
@@ -52,6 +54,7 @@ impl Stop {
             done = &mut work => return Some(done),
             () = self.asked() => {}
         }
+        // The grace period counts from the first signal, so several calls share it.
         let deadline = self.asked.unwrap_or_else(Instant::now) + GRACE;
         tokio::select! {
             biased;
@@ -61,6 +64,7 @@ impl Stop {
         }
     }
 
+    /// Waits for the next stop signal.
     async fn signal(&mut self) {
         // A terminal that closes can send SIGHUP twice, which must not cut the wait short.
         let hangup = self.hangup.as_mut().filter(|_| self.asked.is_none());

@@ -13,10 +13,12 @@ pub(crate) fn add(pairs: &mut Vec<(String, String)>) -> bool {
     add_from(pairs, &java_options::variable)
 }
 
+/// `add` with `variable` as the lookup of environment variables.
 fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option<String>) -> bool {
     let settings: BTreeMap<&str, &str> = pairs.iter().map(|(key, value)| (key.as_str(), value.trim())).collect();
     let mut logins = BTreeMap::new();
     for (key, class) in &settings {
+        // The prefix of a handler's key, such as that of a listener, is also the prefix of its `sasl.jaas.config`.
         let prefix = match *class {
             strimzi::VALIDATOR => key.strip_suffix("sasl.server.callback.handler.class"),
             strimzi::LOGIN => key.strip_suffix("sasl.login.callback.handler.class"),
@@ -29,17 +31,21 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
             None => vec![LoginModule { class: OAUTH_LOGIN_MODULE.to_owned(), options: BTreeMap::new() }],
         };
         let options = options(variable);
+        // Only a configuration with exactly one login module is changed. The environment's options override its own.
         if let ([module], false) = (modules.as_mut_slice(), options.is_empty()) {
             module.options.extend(options);
             logins.insert(key, module.to_text());
         }
     }
+
     let has_changed = !logins.is_empty();
     pairs.retain(|(key, _)| !logins.contains_key(key));
     pairs.extend(logins);
     has_changed
 }
 
+/// Strimzi's options in the environment. A system property overrides a variable, which may have the option's name in
+/// upper case with underscores, or unchanged.
 fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
     let mut options: BTreeMap<_, _> =

@@ -25,6 +25,7 @@ pub fn report_silence(what: &str) {
     say(what, false);
 }
 
+/// Prints a warning at most once in `REPEAT_AFTER`. A message with a cause may follow one without a cause at once.
 fn say(message: &str, has_cause: bool) {
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
     if last.is_none_or(|(at, had_cause)| at.elapsed() >= REPEAT_AFTER || (has_cause && !had_cause)) {

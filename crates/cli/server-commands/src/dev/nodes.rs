@@ -40,6 +40,7 @@ enum Output {
 
 /// The nodes that are running.
 pub(super) struct Nodes<'a> {
+    /// The ids of the nodes, and the paths of their files.
     layout: &'a Layout,
     children: BTreeMap<NodeId, Child>,
     /// Gets at most two messages per node.
@@ -60,6 +61,7 @@ impl<'a> Nodes<'a> {
         while starting > 0 {
             match tokio::time::timeout(SLOW_START, self.next()).await {
                 Ok(Some(Event::Exited(id, status))) => return Err(self.start_failure(id, status)),
+                // The only other event is `Ready`.
                 Ok(_) => starting -= 1,
                 Err(_) => terminal::note(&format!(
                     "{starting} of the nodes are still starting; see their logs, such as {}",
@@ -70,6 +72,7 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
+    /// Starts one node's process with a thread that reads its standard output, and writes the node's pid file.
     #[expect(
         clippy::disallowed_methods,
         reason = "a child process needs a descriptor, which runtime::Disk does not give"
@@ -77,18 +80,22 @@ impl<'a> Nodes<'a> {
     fn spawn(&mut self, id: NodeId) -> io::Result<()> {
         let disk = Disk::os();
         let log = self.layout.log(id);
+        // The log of the previous run is kept under another name.
         if disk.exists(&log) {
             disk.rename(&log, &log.with_extension("log.1"))?;
         }
+
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("serve").arg(std::path::absolute(self.layout.configuration(id))?).arg("--stop-on-eof");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?);
         // In its own process group a node gets no Ctrl-C from the terminal, so it is stopped only once.
         let mut child = command.process_group(0).spawn()?;
+
         let stdout = child.stdout.take();
         let pid = child.id();
         let sender = self.output.0.clone();
         let reader = runtime::spawn_thread("node-output", move || read_output(id, stdout, &sender));
+        // `next` waits for the reader to report each child's end, so a child without a reader must not be listed.
         if reader.is_ok() {
             self.children.insert(id, child);
         }
@@ -101,6 +108,7 @@ impl<'a> Nodes<'a> {
         let log = self.layout.log(id);
         let text = Disk::os().read(&log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
+        // A failed command prints its cause with this prefix. Without such a line, only the exit status is known.
         let cause = text.lines().rev().find_map(|line| line.strip_prefix("error: "));
         let cause = cause.map_or_else(|| status.to_string(), str::to_owned);
         Failure::new(format!("node {id} did not start: {cause}\nIts log is {}", log.display()))
@@ -129,15 +137,18 @@ impl<'a> Nodes<'a> {
     /// Stops all nodes, and kills those still running at the timeout or when `abort` completes. Returns true if all
     /// stopped cleanly.
     pub(super) async fn stop(&mut self, abort: impl Future<Output = ()>) -> bool {
+        // The end of its standard input makes a node stop cleanly.
         for child in self.children.values_mut() {
             drop(child.stdin.take());
         }
+
         let mut is_clean = true;
         tokio::select! {
             () = self.wait_for_all(&mut is_clean) => {}
             () = abort => {}
             () = tokio::time::sleep(STOP_TIMEOUT) => {}
         }
+
         for child in self.children.values_mut() {
             // The kill fails only if the process has exited already.
             let _ = child.kill();
@@ -146,6 +157,7 @@ impl<'a> Nodes<'a> {
         is_clean
     }
 
+    /// Waits until no node runs. Sets `is_clean` to false, with a warning, if a node exits with a failure.
     async fn wait_for_all(&mut self, is_clean: &mut bool) {
         while let Some(event) = self.next().await {
             if let Event::Exited(id, status) = event
@@ -159,6 +171,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
+/// Reads a node's standard output until it closes. Reports the last line of the start page (`READY_LINE`), and the end.
 fn read_output(id: NodeId, stdout: Option<ChildStdout>, sender: &mpsc::UnboundedSender<Output>) {
     let lines = stdout.into_iter().flat_map(|stdout| BufReader::new(stdout).split(b'\n').map_while(Result::ok));
     // A send fails only when the command is about to exit.

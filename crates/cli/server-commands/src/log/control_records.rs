@@ -38,6 +38,7 @@ enum Said {
     OfQuorum(ControlRecord),
 }
 
+/// Decodes a control record as a transaction marker or, failing that, as a record of the KRaft quorum.
 fn read(record: &batch::Record) -> Result<Said, DecodeError> {
     let key = record.key.clone().unwrap_or_default();
     match EndTransactionMarker::parse(Some(&key), record.value.as_deref()) {
@@ -50,12 +51,13 @@ fn word(marker: &EndTransactionMarker) -> &'static str {
     if marker.committed { "COMMIT" } else { "ABORT" }
 }
 
+/// A quorum record in the text format of Kafka's dump tool, in which only `LeaderChange` is followed by a colon.
 fn control_text(record: &ControlRecord) -> String {
     match (record, fields(record)) {
         (ControlRecord::LeaderChange(_), Some((name, data))) => format!(" {name}: {data}"),
         (_, Some((name, data))) => format!(" {name} {data}"),
         (ControlRecord::Unknown(code), None) => format!(" controlType: UNKNOWN({code})"),
-        // These are markers, which were shown before.
+        // These are transaction markers, which `control` formats itself.
         (_, None) => String::new(),
     }
 }
@@ -106,6 +108,7 @@ fn elector(id: i32, directory: Uuid, version: i16) -> String {
     }
 }
 
+/// A voter of a `VotersRecord` as JSON, with its endpoints and the range of `kraft.version` that it supports.
 fn voter(voter: &wire::voters_record::Voter) -> String {
     let endpoints = voter.endpoints.iter().map(|endpoint| {
         let name = json!(endpoint.name.as_str());

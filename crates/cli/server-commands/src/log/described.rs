@@ -1,4 +1,6 @@
 //! Records of the cluster's own logs as JSON, in the form of Kafka's dump tool.
+//!
+//! `Described` is a decoded record as a tree of named fields, independent of the record's type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -49,6 +51,8 @@ impl Decoder {
     pub fn texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
         let plain = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         match self {
+            // A mirror copies topics from another cluster, and keeps its settings in metadata records, which have no
+            // key.
             Decoder::Text | Decoder::ClusterMetadata | Decoder::ClusterMetadataWithSecrets
                 if key.is_none() && value.is_some_and(is_mirror_setting) =>
             {
@@ -73,12 +77,14 @@ impl Decoder {
 fn is_mirror_setting(value: &Bytes) -> bool {
     // The frame version, the type and version of a ConfigRecord, and its resource type.
     const START: [u8; 4] = [1, 4, 0, mirror::RESOURCE_TYPE.0 as u8];
+    // With an empty mirror name, the resource name is the prefix that the settings of all mirrors have.
     let names_mirror = |(name, value): &(String, Described)| match value {
         Described::Text(text) => {
             name == "resourceName" && text.starts_with(mirror::settings_resource("").name.as_str())
         }
         _ => false,
     };
+    // The cheap test of the first bytes avoids decoding other records.
     value.starts_with(&START)
         && describe_metadata(value.clone())
             .is_ok_and(|record| matches!(&record.fields, Described::Fields(fields) if fields.iter().any(names_mirror)))
@@ -99,6 +105,7 @@ fn without_secrets(record: DescribedRecord) -> DescribedRecord {
     hide(record, secrets)
 }
 
+/// Replaces the values of the fields named in `secrets` with a placeholder. A null value stays null.
 fn hide(mut record: DescribedRecord, secrets: &[&str]) -> DescribedRecord {
     let Described::Fields(fields) = &mut record.fields else { return record };
     for (name, value) in fields {
@@ -120,15 +127,19 @@ fn metadata<E: std::fmt::Display>(described: Result<DescribedRecord, E>) -> Stri
     }
 }
 
+/// The key and the value of a coordinator's record as JSON. A tombstone's value is `<DELETE>`.
 fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
     let Some(described) = key.map(|key| describe_key(log, key.clone())) else { return (None, None) };
     match described {
         Err(error) => (Some(format!("Unknown record: {error}")), None),
         Ok(key) => {
             let text = format!(r#"{{"type":"{}","data":{}}}"#, key.number, json(&key.fields));
+            // `key.number` is the record type, which also determines the schema of the value.
             let value = match value.map(|value| describe_value(log, key.number, value.clone())) {
                 None => "<DELETE>".to_owned(),
                 Some(Ok(decoded)) => {
+                    // A classic group's record has its members' subscriptions and assignments as bytes, which
+                    // `with_members` decodes.
                     let fields = if decoded.name == "GroupMetadataValue" {
                         with_members(decoded.fields)
                     } else {
@@ -146,6 +157,7 @@ fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) 
 /// A coordinator record in the format of Kafka's console consumer:
 /// `{"key":{"type":1,"data":{…}},"value":{"version":3,"data":{…}}}`. Unknown kinds and those outside `kinds` are
 /// omitted. An empty `kinds` selects all.
+/// The result is `None` for an omitted record. A kind is the record type in the key.
 pub fn document(
     log: CoordinatorLog,
     kinds: &[i16],
@@ -201,7 +213,8 @@ fn snake_case(name: &str) -> String {
     text
 }
 
-/// `Double.toString()`.
+/// Formats a number as Java's `Double.toString()` does: always with a fraction, and with an exponent outside the range
+/// from 0.001 to 10 million.
 pub fn double(value: f64) -> String {
     let fraction = |text: &str| if text.contains('.') { text.to_owned() } else { format!("{text}.0") };
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
@@ -210,6 +223,7 @@ pub fn double(value: f64) -> String {
     let text = format!("{value:E}");
     match text.split_once('E') {
         Some((digits, exponent)) => format!("{}E{exponent}", fraction(digits)),
+        // Infinity and NaN have no exponent.
         None => text,
     }
 }

@@ -52,7 +52,7 @@ impl Dump {
         let out = BufWriter::new(io::stdout().lock());
         let mut printer = Printer { out, json: self.json, any: false, damages: Vec::new() };
         match self.print(&files, &mut printer) {
-            // The reader has closed the pipe.
+            // The reader has closed the pipe, as `head` does, which is no failure.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             Err(error) => Err(error.into()),
             Ok(()) => {
@@ -68,10 +68,12 @@ impl Dump {
         }
     }
 
+    /// Prints all files. One that cannot be read counts as corruption, and the dump continues with the next.
     fn print(&self, files: &[(PathBuf, FileKind)], printer: &mut Printer<impl Write>) -> io::Result<()> {
         let disk = Disk::os();
         printer.begin()?;
         for (path, kind) in files {
+            // A `Checkpoint` is a metadata snapshot, which consists of record batches as a segment does.
             let read = match kind {
                 FileKind::Log | FileKind::Checkpoint => self.batches(&disk, path, *kind, printer),
                 kind => small(&disk, path, *kind, printer),
@@ -87,6 +89,7 @@ impl Dump {
         printer.end()
     }
 
+    /// Prints the batches of a segment or a metadata snapshot and, with `--records`, the records of each intact batch.
     fn batches(&self, disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
         let decoder = match kind {
             FileKind::Checkpoint => Decoder::ClusterMetadata,
@@ -98,10 +101,11 @@ impl Dump {
             match found {
                 Found::Corruption(damage) => printer.damage(path, damage)?,
                 Found::Batch { position, bytes } => {
+                    // `next_found` has parsed the batch already, and reports a malformed one as `Found::Corruption`.
                     let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
-                    let valid = batch.check_crc();
-                    printer.batch(position, &batch, valid.is_ok())?;
-                    match valid {
+                    let crc_check = batch.check_crc();
+                    printer.batch(position, &batch, crc_check.is_ok())?;
+                    match crc_check {
                         Err(error) => printer.damage(path, Corruption { position, reason: error.to_string() })?,
                         Ok(()) if self.records => self.records(path, position, &bytes, decoder, printer)?,
                         Ok(()) => {}
@@ -112,6 +116,7 @@ impl Dump {
         printer.file_end()
     }
 
+    /// Prints the records of the batch at this file position, up to the first one that is corrupt.
     fn records(
         &self,
         path: &Path,
@@ -120,24 +125,27 @@ impl Dump {
         decoder: Decoder,
         printer: &mut Printer<impl Write>,
     ) -> io::Result<()> {
-        let wrong = |reason: String| Corruption { position, reason };
+        let corruption = |reason: String| Corruption { position, reason };
         let records = match Records::new(bytes) {
             Ok(records) => records,
-            Err(error) => return printer.damage(path, wrong(error.to_string())),
+            Err(error) => return printer.damage(path, corruption(error.to_string())),
         };
         let is_control = records.header().is_control();
         for record in records {
             match record {
-                Err(error) => return printer.damage(path, wrong(error.to_string())),
+                Err(error) => return printer.damage(path, corruption(error.to_string())),
+                // `shows_bytes` is false for records that can contain secrets, which Base64 would reveal.
                 Ok(record) if self.base64 && !is_control && decoder.shows_bytes(record.value.as_ref()) => {
                     printer.exact_record(&record)?;
                 }
                 Ok(record) => {
+                    // The JSON form of a control record takes the place of its key.
                     let (key, value) = match is_control {
                         true => (Some(document(&record)), None),
                         false => decoder.texts(record.key.as_ref(), record.value.as_ref()),
                     };
-                    printer.record(&record, key, value, is_control || decoder != Decoder::Text)?;
+                    let is_decoded = is_control || decoder != Decoder::Text;
+                    printer.record(&record, key, value, is_decoded)?;
                 }
             }
         }
@@ -145,6 +153,7 @@ impl Dump {
     }
 }
 
+/// Prints a file that has no record batches, such as an index, and then the corruptions in it.
 fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
     let (content, damages) = read_small(disk, path, kind)?;
     printer.file(path, kind)?;
@@ -181,6 +190,7 @@ fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Wr
         }
         SmallFile::ProducerSnapshot(entries) => {
             for entry in entries {
+                // A negative offset means that the producer has no open transaction.
                 let open = Some(entry.transaction_first_offset).filter(|offset| *offset >= 0);
                 let text = format!(
                     "producer {} epoch {} last sequence {} last offset {} coordinator epoch {} transaction from {} at {}",
@@ -246,6 +256,7 @@ impl<W: Write> Printer<W> {
         if self.json { write!(self.out, "{{\"files\":[") } else { Ok(()) }
     }
 
+    /// Starts the section of a file. In JSON this opens the list of its entries, which starts empty.
     fn file(&mut self, path: &Path, kind: FileKind) -> io::Result<()> {
         let first = !std::mem::replace(&mut self.any, true);
         if self.json {
@@ -261,6 +272,7 @@ impl<W: Write> Printer<W> {
     }
 
     fn file_end(&mut self) -> io::Result<()> {
+        // The current list is that of the files again, and it has this file.
         self.any = true;
         if self.json { write!(self.out, "]}}") } else { Ok(()) }
     }
@@ -280,6 +292,7 @@ impl<W: Write> Printer<W> {
         self.out.flush()
     }
 
+    /// Prints one entry of the current file: `document` in JSON output, and otherwise `text`.
     fn entry(&mut self, text: &str, document: &Value) -> io::Result<()> {
         if self.json {
             let comma = if std::mem::replace(&mut self.any, true) { "," } else { "" };
@@ -290,6 +303,7 @@ impl<W: Write> Printer<W> {
         }
     }
 
+    /// Records a corruption. Text output shows it at once, and JSON output lists it at the end.
     fn damage(&mut self, path: &Path, damage: Corruption) -> io::Result<()> {
         if !self.json {
             writeln!(self.out, "  !! at {}: {}", damage.position, damage.reason)?;
@@ -298,6 +312,7 @@ impl<W: Write> Printer<W> {
         Ok(())
     }
 
+    /// Prints a batch's header. `valid` says whether its CRC is correct.
     fn batch(&mut self, position: u64, batch: &BatchView<'_>, valid: bool) -> io::Result<()> {
         let codec = batch.codec().map_or("unknown", |codec| codec.name());
         let mut text = format!(
@@ -319,6 +334,7 @@ impl<W: Write> Printer<W> {
         text.push_str(if batch.is_transactional() { ", transactional" } else { "" });
         text.push_str(if batch.is_control() { ", control" } else { "" });
         text.push_str(if valid { "" } else { ", CRC WRONG" });
+
         self.entry(
             &text,
             &json!({
@@ -332,6 +348,7 @@ impl<W: Write> Printer<W> {
         )
     }
 
+    /// Prints a record with its key, value and headers in Base64. It is a JSON object in text output too.
     fn exact_record(&mut self, record: &batch::Record) -> io::Result<()> {
         let encode = |bytes: Option<&Bytes>| bytes.map(|bytes| STANDARD.encode(bytes));
         let headers = record.headers.iter().map(|header| {
@@ -344,6 +361,8 @@ impl<W: Write> Printer<W> {
         self.entry(&format!("    {document}"), &document)
     }
 
+    /// Prints a record with the given texts of its key and value. With `is_decoded`, these texts come from a decoder,
+    /// and JSON output embeds them as JSON instead of as strings.
     fn record(
         &mut self,
         record: &batch::Record,
@@ -365,6 +384,7 @@ impl<W: Write> Printer<W> {
             None if key.is_some() && record.value.is_none() => text.push_str(" (deleted)"),
             None => {}
         }
+
         // User data stays a string. Parsed as JSON, `null` would look like a tombstone and long numbers would be
         // rounded.
         let parsed = |text: &Option<String>| match text {

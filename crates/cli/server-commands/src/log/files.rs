@@ -7,7 +7,7 @@ use runtime::Disk;
 use storage::inspect::{FileKind, relies_on_journal};
 use terminal::exit::Failure;
 
-/// The maximum depth of a log directory.
+/// How many levels of subdirectories are searched below a path.
 const MAX_DEPTH: usize = 3;
 
 /// The files at or below these paths, sorted by name. A file that is named explicitly must be a Kafka file.
@@ -30,6 +30,7 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failur
         })?;
         files.push((path.clone(), kind));
     }
+
     warn_of_journal(&disk, &files);
     match files.is_empty() {
         true => {
@@ -39,6 +40,8 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failur
     }
 }
 
+/// Warns once if a segment may lack records that are in the journal: the write-ahead log of its log directory, which
+/// the node replays at its start.
 fn warn_of_journal(disk: &Disk, files: &[(PathBuf, FileKind)]) {
     let segments = files.iter().filter(|(_, kind)| *kind == FileKind::Log);
     let partitions: BTreeSet<&Path> = segments.filter_map(|(path, _)| path.parent()).collect();
@@ -51,6 +54,7 @@ fn warn_of_journal(disk: &Disk, files: &[(PathBuf, FileKind)]) {
     }
 }
 
+/// Appends the Kafka files at or below `directory` to `files`, and skips other files. `depth` is 0 for the user's path.
 fn walk(disk: &Disk, directory: &Path, depth: usize, files: &mut Vec<(PathBuf, FileKind)>) -> Result<(), Failure> {
     let entries = disk.list(directory).map_err(|error| {
         Failure::new(format!("cannot read {}: {error}; check its permissions", directory.display()))

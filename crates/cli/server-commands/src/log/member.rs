@@ -26,6 +26,7 @@ pub(super) fn with_members(fields: Described) -> Described {
     Described::Fields(fields)
 }
 
+/// Replaces the bytes of a member's subscription and assignment with their decoded fields.
 fn member(member: &mut Described) {
     let Described::Fields(fields) = member else { return };
     for (name, value) in fields {
@@ -41,9 +42,11 @@ fn member(member: &mut Described) {
     }
 }
 
+/// The fields of a consumer's subscription that exist in its version. `None` if the bytes cannot be decoded.
 fn subscription(bytes: &Bytes) -> Option<Described> {
     let (read, version) = versioned::<ConsumerProtocolSubscription>(bytes)?;
     let owned = read.owned_partitions.iter().map(|topic| partitions(&topic.topic, &topic.partitions));
+    // Each field follows the first version that has it.
     let fields = [
         (0, "topics", Described::List(read.topics.into_iter().map(Described::Text).collect())),
         (0, "userData", read.user_data.map_or(Described::Null, Described::Bytes)),
@@ -72,6 +75,7 @@ fn partitions(topic: &Str, partitions: &[i32]) -> Described {
     ])
 }
 
+/// Decodes a message that follows its two-byte version, and returns both. `None` for an unknown version or bad bytes.
 fn versioned<M: Message>(bytes: &Bytes) -> Option<(M, i16)> {
     let (version, body) = bytes.split_first_chunk::<2>()?;
     let version = i16::from_be_bytes(*version);

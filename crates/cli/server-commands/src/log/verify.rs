@@ -46,12 +46,14 @@ struct Counted {
     unconfirmed: Vec<Gap>,
 }
 
-/// The partition directories that were read so far.
+/// The outline of each partition directory that was read so far: what its file names and checkpoints say about its
+/// offsets, which decides whether a gap is a loss.
 #[derive(Default)]
 struct Outlines(BTreeMap<PathBuf, LogOutline>);
 
 impl Outlines {
     /// Verifies a segment, and finds the gaps in it and after it.
+    /// `progress` gets the number of bytes that are checked and the length of the file.
     fn verify(
         &mut self,
         disk: &Disk,
@@ -93,20 +95,22 @@ impl Verify {
 
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
-        for (number, (path, kind)) in files.iter().enumerate() {
+        for (index, (path, kind)) in files.iter().enumerate() {
             // An index is checked together with its segment.
             let is_index = matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TxnIndex);
             if is_index && segments.contains(&path.with_extension("log")) {
                 continue;
             }
 
-            let of_all = format!("{} of {} files", number + 1, files.len());
-            let (counted, found) = check(&disk, path, *kind, &of_all, &mut outlines);
+            let of_all = format!("{} of {} files", index + 1, files.len());
+            let (counted, file_corruptions) = check(&disk, path, *kind, &of_all, &mut outlines);
             notes.extend(describe_unconfirmed(path, &counted.unconfirmed));
             let unconfirmed = counted.unconfirmed.iter().map(|gap| [gap.offsets.start, gap.offsets.end - 1]);
             let unconfirmed: Vec<_> = unconfirmed.collect();
 
-            if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !found.is_empty() {
+            // Segments and metadata snapshots (`Checkpoint`) always get a row, and other files only if they are
+            // corrupt.
+            if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !file_corruptions.is_empty() {
                 let is_batches = matches!(kind, FileKind::Log | FileKind::Checkpoint);
                 let number = |count: u64| if is_batches { count.to_string() } else { "-".to_owned() };
                 table.row([
@@ -116,16 +120,16 @@ impl Verify {
                     number(counted.records),
                     dash(counted.offsets.map(|(first, _)| first)),
                     dash(counted.offsets.map(|(_, last)| last)),
-                    found.len().to_string(),
+                    file_corruptions.len().to_string(),
                 ]);
             }
             rows.push(json!({
                 "path": path.display().to_string(), "kind": kind.name(), "batches": counted.batches,
                 "records": counted.records, "first_offset": counted.offsets.map(|(first, _)| first),
-                "last_offset": counted.offsets.map(|(_, last)| last), "damages": found.len(),
+                "last_offset": counted.offsets.map(|(_, last)| last), "damages": file_corruptions.len(),
                 "unconfirmed_gaps": unconfirmed,
             }));
-            corruptions.extend(found);
+            corruptions.extend(file_corruptions);
         }
 
         let journals = journals(&disk, &files);
@@ -145,12 +149,14 @@ impl Verify {
         report.set("files", Value::Array(rows));
         for (path, damage) in corruptions {
             let place = format!("{} at {}", path.display(), damage.position);
+            // `refuse` records a failure, which makes the exit code 1.
             report.refuse("file", place, damage.reason);
         }
         Ok(report.print(self.json)?)
     }
 }
 
+/// A note about the file's gaps that may or may not be losses. `None` if it has none.
 fn describe_unconfirmed(path: &Path, gaps: &[Gap]) -> Option<String> {
     let (first, others) = gaps.split_first()?;
     let more = if others.is_empty() { String::new() } else { format!(", and has {} more gaps", others.len()) };
@@ -163,6 +169,8 @@ fn describe_unconfirmed(path: &Path, gaps: &[Gap]) -> Option<String> {
 }
 
 /// Checks the journals of the log directories that these files are in.
+/// A journal is the write-ahead log of a log directory. A `meta.properties` among the files identifies such a
+/// directory.
 fn journals(disk: &Disk, files: &[(PathBuf, FileKind)]) -> Vec<JournalReport> {
     let identities = files.iter().filter(|(_, kind)| *kind == FileKind::MetaProperties);
     identities.filter_map(|(path, _)| path.parent()).flat_map(|directory| verify_journals(disk, directory)).collect()
@@ -184,6 +192,8 @@ fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(Pa
     found
 }
 
+/// Checks one file, and returns its counts and each corruption with the file that has it. A read error counts as
+/// corruption. `of_all` is the start of the progress line, such as `3 of 20 files`.
 fn check(
     disk: &Disk,
     path: &Path,
@@ -192,6 +202,7 @@ fn check(
     outlines: &mut Outlines,
 ) -> (Counted, Vec<(PathBuf, Corruption)>) {
     let progress = |done: u64, length: u64| {
+        // An empty file counts as done.
         let percent = (done * 100).checked_div(length).unwrap_or(100);
         terminal::progress(&format!("{of_all}: {} {percent} %", path.display()));
     };
@@ -228,6 +239,7 @@ fn check(
 fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Corruption)>)> {
     let mut counted = Counted::default();
     let mut corruptions = Vec::new();
+    // A snapshot is complete if its last intact batch ends with the footer.
     let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
 
@@ -252,6 +264,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
         }
     }
 
+    // Corruption would already explain a missing footer.
     if !is_complete && corruptions.is_empty() {
         let reason = "the snapshot has no footer".to_owned();
         corruptions.push((path.to_owned(), Corruption { position: file.len(), reason }));
@@ -271,10 +284,11 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corrup
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
         let Found::Batch { position, bytes } = found else { continue };
+        // The callers report corrupt batches themselves, and a control batch has no metadata records.
         let intact = BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid() && !batch.is_control());
         let Some(records) = intact.then(|| Records::new(&bytes).ok()).flatten() else { continue };
         for record in records {
-            let wrong = match record {
+            let problem = match record {
                 Err(error) => Some(error.to_string()),
                 Ok(record) => {
                     let value = record.value.unwrap_or_default();
@@ -282,7 +296,7 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corrup
                     decoded.err().map(|error| format!("the record at offset {} cannot be read: {error}", record.offset))
                 }
             };
-            corruptions.extend(wrong.map(|reason| (path.to_owned(), Corruption { position, reason })));
+            corruptions.extend(problem.map(|reason| (path.to_owned(), Corruption { position, reason })));
         }
     }
     Ok(corruptions)

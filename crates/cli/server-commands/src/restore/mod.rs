@@ -106,6 +106,7 @@ impl Restore {
         self.set.push(format!("vltava.store.url={}", self.url.as_deref().unwrap_or_default()));
         let settings = self.settings()?;
         let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
+        // Different URLs can name one store, so `location`, in which a directory's path is absolute, decides.
         if let Some(other) = configured.filter(|other| !self.dry_run && other.url != store.url())
             && Store::open(&other)?.location() != store.location()
         {
@@ -120,6 +121,7 @@ impl Restore {
         let has_peers = settings.quorum_voters().len() > 1
             || !(settings.is_broker() && settings.is_controller())
             || broker::names_other_controllers(&settings);
+        // Without `--cluster-id`, this node becomes a cluster of one, with a random id and all replicas.
         let is_alone = self.cluster_id.is_none() && !self.dry_run;
         if is_alone && has_peers {
             return Err(Failure::usage(
@@ -136,6 +138,7 @@ impl Restore {
         restore.brokers = if is_alone { vec![settings.node_id()] } else { self.brokers };
         restore.format = broker::Format {
             cluster_id: self.cluster_id.unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string()),
+            // A static quorum in `controller.quorum.voters` needs no initial voter.
             standalone: self.standalone || is_alone && settings.quorum_voters().is_empty(),
             initial_controllers: self.initial_controllers,
             no_initial_controllers: self.no_initial_controllers,
@@ -143,10 +146,14 @@ impl Restore {
         };
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        // Two clusters must not write to one bucket. A dry run and a read-only cluster write nothing, and `--take-over`
+        // skips the check on purpose.
         if !(self.dry_run || self.read_only || self.take_over) {
             runtime.block_on(crate::silent_owner::check_stopped(&store, &restore.format.cluster_id))?;
         }
         let restored = match runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system())) {
+            // A container's start script runs this command for each new broker, also after the restored cluster has
+            // started.
             Err(broker::RestoreError::UsedClusterId(id)) if self.from_env && !settings.is_controller() => {
                 let mut report = Report::new();
                 report.line(format!("cluster {id} was already restored, so this broker joins it when it starts"));
@@ -156,7 +163,8 @@ impl Restore {
             result => result?,
         };
 
-        let mut report = describe(&restored, false);
+        let is_rehearsal = false;
+        let mut report = describe(&restored, is_rehearsal);
         let cluster_id = restore.format.cluster_id;
         if restored.is_formatted {
             report.line(format!(
@@ -174,10 +182,12 @@ impl Restore {
         Ok(report.print(self.json)?)
     }
 
+    /// `--verify-gib` in bytes. `None` leaves the restore's default.
     fn verify_bytes(&self) -> Option<u64> {
         self.verify_gib.map(|gib| u64::from(gib) << 30)
     }
 
+    /// The node's settings from the file, `--set` and, with `--from-env`, the variables. Their warnings are dropped.
     fn settings(&self) -> Result<config::Settings, Failure> {
         Ok(match self.from_env {
             true => crate::serve::load_environment(self.config.as_deref(), &self.set, &[])?.0.settings,
@@ -192,10 +202,12 @@ fn refuse_loss(report: &mut Report, store: &Store) {
     report.refuse("bucket", store.url(), remedy);
 }
 
+/// The report of what the bucket holds, and of what a restore cannot bring back.
 fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     let mut report = Report::new();
     let mut partitions = Vec::new();
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
+    // Connect's partitions without gaps get no rows. They are counted by topic and kind (diskless, tiered or classic).
     let mut of_connect: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for partition in &restored.partitions {
         let start = partition.offsets.start;
@@ -217,6 +229,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         partitions.push(json!({ "topic": partition.topic, "partition": partition.partition, "kind": partition.kind, "start": start, "end": end, "gaps": gaps }));
     }
 
+    // Only the first node of a restore reads the partitions, so the others have none to show.
     if !restored.partitions.is_empty() {
         report.table(&table, "");
         for ((topic, kind), count) in of_connect {
@@ -242,6 +255,8 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         advise_on_replicas(restored, &mut report);
     }
 
+    // A receipt is an object in which a broker lists its uploads. A missing object is noticed only up to the last
+    // receipt.
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -260,6 +275,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
 
+    // `not_carried` describes the state that a restore does not bring back.
     for line in restored.not_carried.iter() {
         report.line(format!("not carried: {line}"));
     }
@@ -269,6 +285,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     for name in restored.unreadable.iter() {
         report.line(format!("corrupt or missing: {name}"));
     }
+
     if restored.partitions.iter().any(|partition| !partition.gaps.is_empty()) {
         report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");
     }
@@ -300,9 +317,12 @@ fn is_connect_bookkeeping(topic: &str) -> bool {
     has(&["connect"]) && has(&["offset", "offsets", "status", "statuses"])
 }
 
+/// Reports the source connectors, whose stored offsets may be ahead of their restored topics.
 fn describe_sources(restored: &Restored, report: &mut Report) {
     let mut sources = Vec::new();
     for (name, repairs) in &restored.source_connectors {
+        // `repairs` is the connector's `auto.repair`. A condition is a named problem that Vltava reports to the
+        // operator.
         let next = match repairs {
             true => "it reads its tables again by itself",
             false => "it raises a condition, whose remedy `vltava cluster health` shows",
@@ -336,6 +356,7 @@ fn describe_replicas(restored: &Restored, report: &mut Report) {
     report.set("fewer_replicas", fewer);
 }
 
+/// The first few names, followed by the number of the others.
 fn first_names(topics: &[&str]) -> String {
     const MAX_NAMES: usize = 10;
 
@@ -346,6 +367,7 @@ fn first_names(topics: &[&str]) -> String {
     }
 }
 
+/// Says how to add replicas if a topic has fewer than it had, or fewer than usual for this many brokers.
 fn advise_on_replicas(restored: &Restored, report: &mut Report) {
     const USUAL_FACTOR: usize = 3;
 

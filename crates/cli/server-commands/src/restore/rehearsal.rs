@@ -58,6 +58,7 @@ const CARRIED: &[&str] = &[
 ];
 
 /// Runs the rehearsal.
+/// It restores into a new directory, serves until a signal arrives, and deletes the directory whatever the outcome.
 pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
     let production = match &command.config {
         Some(file) => pairs::with_warnings(file)?.0,
@@ -69,6 +70,7 @@ pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
     let mut overrides = config_file::arguments("--set", &command.set)?;
     overrides.extend(command.url.clone().map(|url| (STORE_URL.to_owned(), url)));
     let keys = node_properties(&production, &overrides, &path, &password)?;
+    // The configuration's warnings are not shown.
     let (settings, _) = config_file::check(keys, &mut Vec::new())?;
     let store_config = settings.store().ok_or_else(|| {
         Failure::usage("there is no store to read: name its URL, or add -c with a file that has vltava.store.url")
@@ -76,6 +78,7 @@ pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
     let store = Store::open(&store_config)?;
     store.forbid_changes();
 
+    // The directory is deleted at the end, so it must overlap neither production's logs nor a store on the local disk.
     let mut protected = log_directories(&production);
     if store_config.provider == StoreProvider::File {
         protected.push(PathBuf::from(&store_config.bucket));
@@ -83,7 +86,8 @@ pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
     check_separate(&path, &protected)?;
 
     let options = ServerOptions { loggers: Loggers::start("warn")?, ..ServerOptions::new(settings) };
-    let runtime = runtime::serving_threads("vltava", options.settings.most_threads(), Duration::ZERO)?;
+    let no_busy_polling = Duration::ZERO;
+    let runtime = runtime::serving_threads("vltava", options.settings.most_threads(), no_busy_polling)?;
     // Before the directory exists, so that no signal leaves it behind.
     let mut signals = runtime.block_on(async { StopSignals::listen() })?;
     create_private(&path)?;
@@ -111,6 +115,7 @@ struct Rehearsal<'a> {
 }
 
 impl Rehearsal<'_> {
+    /// Restores the backup, starts the node, prints how to connect to it, and runs it until a signal or a fatal error.
     async fn restore_and_serve(&self, options: ServerOptions, signals: &mut StopSignals) -> Result<ExitCode, Failure> {
         let interrupted = || Failure::new("the rehearsal was stopped before its node was ready");
 
@@ -119,6 +124,7 @@ impl Rehearsal<'_> {
             () = signals.any() => return Err(interrupted()),
         };
         let mut report = describe(&restored, true);
+        // The restore formats nothing if objects are missing or corrupt, unless the user has accepted the loss.
         if !restored.is_formatted {
             refuse_loss(&mut report, &self.store);
             return Ok(report.print(self.command.json)?);
@@ -129,6 +135,7 @@ impl Rehearsal<'_> {
             server = tokio::spawn(Server::start(options)) => server??,
             () = signals.any() => return Err(interrupted()),
         };
+
         let address = server.address().ok_or_else(|| Failure::new("the node has no listener for clients"))?;
         let client_file = self.path.join(CLIENT_FILE);
         let text = Properties::write(&client_properties(&address.to_string(), &self.password));
@@ -185,11 +192,13 @@ fn node_properties(
     password: &str,
 ) -> Result<Pairs, Failure> {
     let data = directory.join("data");
+    // A comma would split the path in `log.dirs`, and a config provider's `${…}` would be replaced.
     let Some(data) = data.to_str().filter(|path| !path.contains(',') && !config::has_variable(path)) else {
         let directory = directory.display();
         return Err(Failure::usage(format!("{directory} cannot be a log directory; choose a plainer --dir")));
     };
 
+    // Later values win: those of a node without a file, then production's carried keys, `--set`, and the fixed keys.
     let mut keys = Settings::zero_configuration_properties();
     // The production file's limits must meet the defaults that they met there.
     keys.retain(|(key, _)| !is_carried(key));

@@ -28,6 +28,8 @@ pub(super) fn with_host(url: &str, host: &str) -> Option<String> {
     Some(format!("{scheme}//{host}:{rest}"))
 }
 
+/// The addresses of the node and of its `services`, which are names with URLs. With `container_host`, the member
+/// `containers` has the same addresses as a container reaches them.
 pub(super) fn json(
     server: &Server,
     settings: &Settings,
@@ -37,6 +39,7 @@ pub(super) fn json(
     let mut services = services.to_vec();
     services.extend(server.metrics_address().map(|address| ("metrics", format!("http://{address}/metrics"))));
 
+    // A client on this machine reaches a service on all interfaces as `localhost`.
     let local = |url: &str| Some(with_host(url, "localhost").unwrap_or_else(|| url.to_owned()));
     let mut all = members(server.advertised_address(), &services, &local);
     if let Some(host) = container_host {
@@ -50,7 +53,8 @@ pub(super) fn json(
     all.into()
 }
 
-/// A service that is off has no member.
+/// The bootstrap servers and the services' URLs as JSON members. `adapt` rewrites a URL for the client that will use
+/// it. A service that is off, or for which `adapt` returns `None`, has no member.
 fn members(
     servers: Option<String>,
     services: &[(&str, String)],

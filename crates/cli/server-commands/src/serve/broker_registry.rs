@@ -2,6 +2,8 @@
 //!
 //! It uses `confluent.schema.registry.url`, or else the node's own registry. A node with an identity presents its own
 //! certificate, unless it has `confluent.ssl.*` keys.
+//!
+//! An identity is the directory of certificates in `vltava.identity.dir`.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -41,11 +43,13 @@ pub(super) fn add_to_node(options: &mut ServerOptions, warnings: &mut Vec<Warnin
     let node = &options.settings;
     let urls = Some(node.get_str(URL_KEY).to_owned()).filter(|urls| !urls.trim().is_empty());
     let uses_own = urls.is_none();
+    // `REGISTRY_KEY` is the listener of the node's own registry, which is off if that is empty.
     if !node.is_broker() || (uses_own && node.get_str(REGISTRY_KEY).is_empty()) {
         return None;
     }
 
     let registry = Arc::new(BrokerRegistry { node: node.clone(), state: Mutex::new(State { urls, client: None }) });
+    // With a configured URL the client can be built at once, which finds unusable keys at the start.
     if !uses_own && let Err(error) = registry.client() {
         let advice = format!("the broker cannot validate schema ids: {error}");
         warnings.push(Warning::Doubtful { key: URL_KEY.to_owned(), advice });
@@ -58,6 +62,7 @@ pub(super) fn add_to_node(options: &mut ServerOptions, warnings: &mut Vec<Warnin
 }
 
 impl BrokerRegistry {
+    /// The shared client, which the first successful call creates.
     fn client(&self) -> Result<Client, String> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = &state.client {
@@ -68,6 +73,7 @@ impl BrokerRegistry {
         Ok(state.client.insert(client).clone())
     }
 
+    /// The client's options for these URLs, with the node's credentials and TLS keys.
     fn options(&self, urls: &str) -> Result<ClientOptions, formats::Error> {
         let mut options = ClientOptions::from_properties([
             ("schema.registry.url", urls),
@@ -102,6 +108,7 @@ impl SchemaRegistry for BrokerRegistry {
             SubjectNameStrategy::RecordName => SubjectStrategy::Record,
             SubjectNameStrategy::TopicRecordName => SubjectStrategy::TopicRecord,
         };
+        // The future is boxed because the broker holds its registry as a trait object.
         Box::pin(async move {
             let client = self.client()?;
             let found = client.is_registered(id, &subject.topic, subject.part == RecordPart::Key, &strategy).await;

@@ -39,6 +39,7 @@ pub(super) fn run(
     report
 }
 
+/// Runs the checks and builds the report. Warnings go to standard error at once, and into the JSON document.
 async fn check(
     options: &ServerOptions,
     file: Option<&Path>,
@@ -47,29 +48,34 @@ async fn check(
 ) -> Result<Report, Failure> {
     let settings = &options.settings;
     let checked = services::check(settings, file);
-    let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    told.extend(java_warnings(settings.store().as_ref()));
-    told.extend(checked.warnings);
-    told.extend(ownership::problems(settings));
-    for warning in told.iter() {
+    let mut printed_warnings: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    printed_warnings.extend(java_warnings(settings.store().as_ref()));
+    printed_warnings.extend(checked.warnings);
+    printed_warnings.extend(ownership::problems(settings));
+    for warning in printed_warnings.iter() {
         terminal::warn(warning);
     }
+    // Opening the object store only validates its configuration, so the client is dropped.
     settings.store().as_ref().map(bucket_client::Store::open).transpose()?;
 
+    // The preview is what a start would do. Ports and directories that another process holds go into `in_use`, so that
+    // the other checks still run.
     let mut in_use = Vec::new();
     let preview = preview_beside(options, &mut in_use).await;
     let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
     for warning in preview.warnings.iter() {
         terminal::warn(warning);
     }
-    told.extend(preview.warnings.iter().cloned());
+    printed_warnings.extend(preview.warnings.iter().cloned());
 
+    // Attempts are the logins and requests that only a server can judge.
     let attempts = if flags.is_offline {
         Attempts::default()
     } else {
         logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())
     };
     let mut findings = attempts.run().await;
+
     let mut failures = checked.failures;
     // A running node has its services' ports too.
     if in_use.is_empty() {
@@ -82,6 +88,8 @@ async fn check(
     for (name, cause) in failures {
         findings.add_error(format!("the {name} service"), format!("it would not start: {cause}"));
     }
+
+    // A service must not be open to anyone on the network while the node restricts its own clients.
     for service in &checked.services {
         if let Some(problem) = exposure::in_node(&service.http, settings) {
             findings.add_error(format!("the {} service", service.http.service().name()), problem);
@@ -94,6 +102,7 @@ async fn check(
     // Without a locked directory, the ports belong to some other process.
     let is_running = in_use.iter().any(|error| matches!(error, StartError::Directory(DirectoryError::Locked(_))));
     let is_expected = flags.may_be_running && is_running;
+    // The node could not start now, so there is no report. What was found goes to standard error with the failure.
     if !in_use.is_empty() && !is_expected {
         for line in findings.lines() {
             terminal::note(line.trim());
@@ -102,16 +111,18 @@ async fn check(
         let conclusion = findings.is_valid().then(|| ONLY_IN_USE.to_owned());
         return Err(Failure::all(in_use.iter().map(ToString::to_string).chain(errors).chain(conclusion)));
     }
+
     let mut report = Report::new();
     describe(&preview, options, &findings, &mut report);
     if is_expected {
         report.line("  running      the node holds its directories, so ports that are in use were not tried");
     }
     report.set("running", is_expected);
-    findings.add_to(&mut report, told);
+    findings.add_to(&mut report, printed_warnings);
     Ok(report)
 }
 
+/// Adds what a start would do to the report: its listeners, directories, store, cluster, roles and limits.
 fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, report: &mut Report) {
     let settings = &options.settings;
     report.line(format!("{} `vltava serve` would", findings.summary()));
@@ -129,6 +140,7 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
     for (path, found) in &preview.directories {
         let (state, space, failure) = match found {
             DirectoryPreview::There(Some(space)) => {
+                // The shifts convert bytes to GiB.
                 (format!("{} GiB free of {}", space.available >> 30, space.total >> 30), Some(space), None)
             }
             DirectoryPreview::There(None) => ("free space unknown".to_owned(), None, None),
@@ -150,6 +162,7 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
     }
 
     let node = settings.node_id();
+    // Without a stored cluster id, a start formats the directories: with the id that `--from-env` gives, or a new one.
     match (&preview.cluster_id, &options.initial_format) {
         (Some(cluster), _) => report.line(format!("  cluster      {cluster} (node {node})")),
         (None, Some(format)) => {

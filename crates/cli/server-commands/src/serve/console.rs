@@ -52,11 +52,13 @@ impl HttpService for Console {
 
 /// Configures the console. It connects to the node when it gets its first request.
 pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    // `own` has only the keys that the operator has set. `pairs` also has the defaults that the node supplies.
     let own = setup.node.with_prefix("vltava.console.");
     let mut pairs = setup.properties;
     let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
     if is_unset("bootstrap.servers") {
-        // The listener's trust store verifies clients, so that of the node's identity comes first.
+        // The listener's trust store verifies clients, so a trust store from the node's identity
+        // (`vltava.identity.dir`) comes first. A location that the operator has not set can only come from there.
         let has_identity = is_unset(TRUST_LOCATION) && pairs::value(&pairs, TRUST_LOCATION).is_some();
         let applies = |key: &str| is_unset(key) && !(has_identity && TRUST_KEYS.contains(&key));
         for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| applies(key)) {
@@ -67,10 +69,12 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         set(&mut pairs, "http.authentication", "required");
     }
 
+    // The console is told which topics hold the state of services, in addition to those that the operator lists.
     let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
     let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
     set(&mut pairs, "internal.topics", &topics.join(","));
 
+    // The keys are parsed twice, because whether users must authenticate decides which services the console may use.
     let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
     let requires_authentication = config.requires_authentication();
     let mut warnings = Vec::new();
@@ -86,11 +90,12 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         }
     }
 
-    let (mut config, of_keys) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+    let (mut config, key_warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+    // On a node without a configuration file, the console uses a worker that runs on Connect's default port.
     if setup.file.is_none() && is_unset("connect.url") {
         config.look_for_connect_at(DEFAULT_CONNECT_URL);
     }
-    warnings.extend(of_keys.iter().map(ToString::to_string));
+    warnings.extend(key_warnings.iter().map(ToString::to_string));
     Ok(Configured::of::<Console>(config, &warnings))
 }
 
@@ -108,7 +113,7 @@ fn needs_certificate(settings: &Settings, keys: &Pairs) -> bool {
     uses_tls && settings.listeners().all.iter().filter(is_target).any(requires_certificate)
 }
 
-/// The key `NAME.url` for a service of this node.
+/// The key `NAME.url` for a service of this node, and the first of the service's `urls` as its value.
 fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
     let mut listener = Listener::parse(urls.split(',').next()?).ok()?;
     if listener.is_wildcard() {
@@ -122,8 +127,10 @@ fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
 fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs {
     let listeners = settings.listeners();
     let of_brokers = || listeners.all.iter().filter(|listener| !listeners.is_controller(&listener.name));
-    let value = |listener: &config::Listener, key| settings.listener_value(&listener.name, None, key);
+    let any_mechanism = None;
+    let value = |listener: &config::Listener, key| settings.listener_value(&listener.name, any_mechanism, key);
     let with_sasl = of_brokers().filter(|listener| listener.security_protocol.has_sasl());
+    // `false` sorts first, so this prefers a SASL listener that is not the inter-broker one.
     let with_sasl = with_sasl.min_by_key(|listener| listener.name == listeners.inter_broker_name);
     let Some(listener) = with_sasl.or(of_brokers().next()) else { return Vec::new() };
 
@@ -140,6 +147,7 @@ fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs 
         set(&mut pairs, "http.authentication", "required");
     }
 
+    // The console verifies the node with the listener's own trust store.
     if listener.security_protocol.has_tls() {
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         for key in TRUST_KEYS {

@@ -1,4 +1,7 @@
 //! Applies a node's `vltava.identity.dir` to its listeners and to its services.
+//!
+//! That directory, the identity, has a certificate for each service of the node. The node and its services inherit keys
+//! from it, with which they connect to the cluster and serve TLS. An `Expansion` holds a service's inherited keys.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,11 +26,13 @@ pub(super) fn add_to_node(node: &mut Settings) -> Result<Properties, Failure> {
     if let Some(warning) = &warning {
         terminal::warn(warning);
     }
+    // `overlaid` applies two layers of keys, and one is enough here.
     *node = node.overlaid(&added, &Properties::new()).map_err(Failure::all)?;
     Ok(added)
 }
 
 /// Adds the keys that a service inherits. A worker inherits none, because its connectors run beside the node's keys.
+/// A worker is the Kafka Connect service.
 pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expansion, Failure> {
     let prefix = format!("vltava.{}.", service.name());
     let mut own = Properties::from_iter(setup.node.with_prefix(&prefix));
@@ -41,19 +46,22 @@ pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expa
         return Ok(Expansion::default());
     };
 
+    // In the node's file the key is `listener`, and the expansion reads it as `listeners`.
     let listener = own.remove("listener").unwrap_or_default();
     own.entry("listeners".to_owned()).or_insert(listener);
     let address_of = |name: &str| address_of(&setup.node, &setup.addresses, name);
     let node = HostNode { settings: &setup.node, address_of: &address_of };
     let expansion = identity.expand(service, &own, Some(node)).map_err(Failure::new)?;
 
+    // This service verifies the certificates of those that started before it, so their URLs need the host in them.
     if let Some(host) = node.host() {
         for (_, listening) in &mut setup.started {
             listening.urls = under_host(&listening.urls, &host);
         }
     }
     if expansion.has_login() {
-        // These defaults name the node's first listener.
+        // The service connects with a certificate of the identity. These defaults name the node's first listener
+        // instead, so they are removed.
         let is_default = |key: &str| matches!(key, "bootstrap.servers" | "security.protocol") && !own.contains_key(key);
         setup.properties.retain(|(key, _)| !is_default(key));
     }
@@ -81,6 +89,7 @@ fn under_host(urls: &str, host: &str) -> String {
 }
 
 /// The keys that the node and its services inherit, under their names in the node's file.
+/// `keys` are the node's own inherited keys. The services' secrets are left out.
 pub(super) fn inherited_keys(mut keys: Properties, node: &Settings, file: Option<&Path>) -> Properties {
     if identity_of(node).is_some() {
         for service in services::check(node, file).services {
@@ -95,6 +104,7 @@ pub(super) fn inherited_keys(mut keys: Properties, node: &Settings, file: Option
 pub(super) fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
     let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
     let advertised = settings.listeners().advertised.iter().find(|listener| listener.name == name);
+    // An empty host or port 0 is no address that a client could use. An IPv6 host needs brackets.
     Some(match advertised.filter(|listener| !listener.host.is_empty() && listener.port != 0) {
         Some(listener) if listener.host.contains(':') => format!("[{}]:{}", listener.host, listener.port),
         Some(listener) => format!("{}:{}", listener.host, listener.port),

@@ -65,6 +65,7 @@ impl Local {
     /// The keys of the flags, with those of `--set` on top. `directory` is that of a temporary node.
     pub(super) fn keys(&self, set: &Pairs, directory: Option<&Path>) -> Pairs {
         let mut keys = self.listeners();
+        // A node without a file records administrative changes, for `vltava cluster history`.
         pairs::set(&mut keys, "vltava.history.enable", "true");
         if let Some(directory) = directory {
             pairs::set(&mut keys, "log.dirs", &directory.display().to_string());
@@ -76,12 +77,14 @@ impl Local {
         for (key, value) in set.iter() {
             pairs::set(&mut keys, key, value);
         }
+        // The node is still its own controller, so it gets a controller listener on a free port.
         if let Some(listeners) = pairs::value(set, "listeners").filter(|listeners| lacks_controller(listeners, set)) {
             pairs::set(&mut keys, "listeners", &format!("{listeners},CONTROLLER://localhost:0"));
         }
         keys
     }
 
+    /// The keys for the listeners of clients, the controller and metrics and, with `--container-host`, of containers.
     fn listeners(&self) -> Pairs {
         let ports = self.ports();
         let own = format!("PLAINTEXT://localhost:{},CONTROLLER://localhost:{}", ports.client(), ports.controller());
@@ -108,6 +111,7 @@ impl Local {
             let address = format!("{}:{}", self.bound_host(), self.ports().instead_of(port));
             keys.push((format!("vltava.{name}.listener"), address));
 
+            // The service must accept the host name under which containers reach it.
             let allowed = format!("vltava.{name}.http.allowed.hosts");
             if let Some(host) = self.container_host.as_ref().filter(|_| settings.explicit(&allowed).is_none()) {
                 keys.push((allowed, host.clone()));
@@ -141,6 +145,7 @@ fn lacks_controller(listeners: &str, set: &Pairs) -> bool {
 /// Reads the value of `--container-host`.
 fn host_name(text: &str) -> Result<String, String> {
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    // A DNS name has at most 253 characters.
     if text.is_empty() || text.len() > 253 || !text.bytes().all(is_name) {
         return Err("expected a host name or an IPv4 address, without a port, such as host.docker.internal".to_owned());
     }
@@ -155,6 +160,7 @@ fn host_name(text: &str) -> Result<String, String> {
 /// A failed start in the terms of the flags. `has_own_listeners` means `--set listeners`.
 pub(super) fn explain(error: StartError, settings: &Settings, has_own_listeners: bool) -> Failure {
     let directory = settings.metadata_log_dir();
+    // The directory is inspected only to learn whether a running node has locked it.
     let found = LogDirectory::inspect(&Disk::os(), Path::new(directory), settings.node_id());
     if matches!(found, Err(DirectoryError::Locked(_))) {
         let running = format!(

@@ -11,7 +11,8 @@ use crate::service::attempts::{Attempts, SOFTWARE_NAME, Verdict};
 use crate::service::store_access::Writes;
 use crate::service::{Configured, exposure};
 
-/// `is_running` says that another process has the node's ports or directories, usually the node itself.
+/// Collects the attempts for the node, its services and its object stores. `is_running` says that another process has
+/// the node's ports or directories, usually the node itself.
 pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Configured], is_running: bool) -> Attempts {
     let mut attempts = Attempts::default();
     add_listeners(&mut attempts, preview);
@@ -23,14 +24,21 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
     {
         let is_secured =
             http.requires_authentication() || http.cluster().security_protocol != SecurityProtocol::Plaintext;
+        // Brokers that the operator has chosen for a service can be tried at any time. Its own node can be tried only
+        // while it runs.
         if services::has_own_servers(settings, http) {
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
+            // If the node's settings do not show that the service is open by accident, those brokers' settings may.
             if exposure::in_node(http, settings).is_none() {
                 attempts.add_exposure(http, exposure::prefix_in_node(http));
             }
         } else if is_running && expansion.has_login() {
+            // The service connects with a certificate of the node's identity (`vltava.identity.dir`), which also gives
+            // it the address.
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
         } else if is_running && is_secured {
+            // The service has only a placeholder address during a check, so this uses the node's first listener for
+            // clients.
             let listeners = settings.listeners();
             let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
             if let Some(address) = first.and_then(|first| own_address(settings, &first.name)) {
@@ -42,6 +50,8 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
     attempts
 }
 
+/// Adds the node's object store and those of its services. None gets a trial write while the node's store belongs to
+/// another cluster.
 fn add_stores(attempts: &mut Attempts, settings: &Settings, preview: &Preview, services: &[Configured]) {
     let own = settings.store();
     let writes = match own.as_ref().and_then(|config| bucket_client::Store::open(config).ok()) {
@@ -49,6 +59,7 @@ fn add_stores(attempts: &mut Attempts, settings: &Settings, preview: &Preview, s
         None => Writes::Always,
     };
     if let Some(own) = &own {
+        // A node that is only a controller writes nothing to the store.
         attempts.add_store_that(own, if settings.is_broker() { writes.clone() } else { Writes::Never });
     }
     for store in services.iter().filter_map(|service| service.store.as_ref()) {
@@ -79,7 +90,9 @@ fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
 fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Preview) {
     let client =
         preview.to_controllers.clone().filter(|controller| controller.security_protocol != SecurityProtocol::Plaintext);
+    // `roles::quorum` is `None` for a node that names no other controller.
     let Some(client) = client.filter(|_| roles::quorum(settings).is_some()) else { return };
+    // A static voter has the form `id@host:port`, and a bootstrap server only `host:port`.
     let own = format!("{}@", settings.node_id());
     let others = roles::controllers(settings).iter().filter(|controller| !controller.starts_with(&own));
     let servers = Vec::from_iter(others.map(|other| other.rsplit('@').next().unwrap_or(other).to_owned()));
@@ -93,11 +106,13 @@ fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Previ
 }
 
 /// The node knows no broker but itself. If it is down, this still gets its token or its ticket, which comes first.
+/// So the attempt logs in at the node's own inter-broker listener.
 fn add_brokers(attempts: &mut Attempts, settings: &Settings, preview: &Preview, is_running: bool) {
     let Some(client) = preview.to_brokers.clone().filter(|_| settings.is_broker()) else { return };
     let name = &settings.listeners().inter_broker_name;
     let Some(address) = own_address(settings, name) else { return };
     let has_sasl = matches!(client.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
+    // These mechanisms need an identity provider or a KDC, which can be tried while the node is down.
     let has_issuer = has_sasl && matches!(client.sasl_mechanism.as_str(), "OAUTHBEARER" | "GSSAPI");
     let can_log_in = is_running && client.security_protocol != SecurityProtocol::Plaintext;
     if !has_issuer && !can_log_in {
@@ -107,6 +122,7 @@ fn add_brokers(attempts: &mut Attempts, settings: &Settings, preview: &Preview, 
     let dialer = RawDialer::for_brokers(client, SOFTWARE_NAME);
     attempts.add(format!("the node's credentials for {name}"), async move {
         match log_in(&dialer, &[address]).await {
+            // The login got as far as connecting, so the token or the ticket was issued.
             Err(error) if !is_running && error.reason == ConnectFailure::Refused => Verdict::Passed,
             result => Verdict::of_login(result),
         }
@@ -123,6 +139,7 @@ fn own_address(settings: &Settings, name: &str) -> Option<String> {
         .find(|listener| listener.name == name)
         .filter(|listener| listener.port != 0)?;
     Some(match listener.host.as_str() {
+        // A listener on all interfaces is reached under the machine's name.
         "" | "0.0.0.0" | "::" => format!("{}:{}", runtime::host_name()?, listener.port),
         host if host.contains(':') => format!("[{host}]:{}", listener.port),
         host => format!("{host}:{}", listener.port),

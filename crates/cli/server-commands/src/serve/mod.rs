@@ -110,6 +110,7 @@ impl Serve {
         }
     }
 
+    /// The node's options from the variables, the file or the flags, and the warnings about them.
     fn options(&self) -> Result<(ServerOptions, Vec<Warning>), Failure> {
         if self.from_env {
             return environment::load(self.file.as_deref(), &self.set, &self.default);
@@ -122,12 +123,15 @@ impl Serve {
 
         let file = self.file.as_deref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
         let mut options = ServerOptions::new(settings);
+        // Remedies in messages quote this argument, so its path must work from any directory.
         options.config_argument = file.map(|file| file.display().to_string()).unwrap_or_default();
         options.formats_itself = !self.has_file();
+        // The node starts without metrics if their port is in use, unless the operator has chosen that port.
         options.metrics_port_is_default |= !self.is_requested("vltava.metrics.listener");
         Ok((options, warnings))
     }
 
+    /// The settings of a node without a file: the keys that its flags stand for, `--set`, and the default services.
     fn settings_without_file(&self) -> Result<(Settings, Vec<Warning>), Failure> {
         let load = |keys: &[(String, String)]| {
             config_file::load(None, &keys.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
@@ -174,11 +178,14 @@ impl Serve {
 
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        // A temporary node stops when this parent ends. Dropping `temporary` at the end deletes its directory.
         let parent = rustix::process::getppid();
         let temporary = self.local.temporary.then(TemporaryDirectory::create).transpose()?;
         self.temporary_data = temporary.as_ref().map(TemporaryDirectory::data);
 
         let (mut options, mut warnings) = self.options()?;
+        // The identity is the certificates in `vltava.identity.dir`. `--check` prints the keys that are inherited from
+        // it.
         let inherited = identity::add_to_node(&mut options.settings)?;
         let settings = options.settings.clone();
         services::check_features(&settings)?;
@@ -187,9 +194,13 @@ impl Serve {
         #[cfg(not(feature = "registry"))]
         let on_registry_start = None;
 
+        // `held_down` warns of the limits that were lowered to fit the memory budget.
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
-        warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
+        let broker_count = 1;
+        warnings.extend(
+            roles::replication_warning(&settings, broker_count).filter(|_| !self.has_file() && is_alone(&settings)),
+        );
 
         if self.check {
             let inherited = identity::inherited_keys(inherited, &settings, self.file.as_deref());
@@ -200,7 +211,8 @@ impl Serve {
             return Ok(report.print(self.json)?);
         }
 
-        // These may explain a start that fails or never ends, so they do not wait for the start page.
+        // Doubtful values are in force, but probably not what the operator meant. They may explain a start that fails
+        // or never ends, so their warnings do not wait for the start page.
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));
         for warning in doubts {
             terminal::warn(&warning.to_string());
@@ -211,9 +223,9 @@ impl Serve {
 
         let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
         let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
-        let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
-        let per_runtime = settings.get_long("vltava.runtime.min.workers").unsigned_abs() as usize;
-        let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), per_runtime, poll)?;
+        let busy_poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
+        let workers_per_runtime = settings.get_long("vltava.runtime.min.workers").unsigned_abs() as usize;
+        let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), workers_per_runtime, busy_poll)?;
 
         let result = runtimes.block_on(async {
             let options = ServerOptions { loggers, ..options };
@@ -227,6 +239,7 @@ impl Serve {
             }
 
             // On a task of its own, because a long recovery must not keep a signal waiting.
+            // Dropping `cancel` stops a node that still waits for its cluster. The start then returns `None`.
             let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
             let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));
             let server = tokio::select! {
@@ -257,6 +270,7 @@ impl Serve {
             let services =
                 services::Services::start(&server, &settings, self.file.as_deref(), is_requested, on_registry_start);
             self.announce(&server, &settings, &warnings, &services.addresses);
+            // Only credentials from the configuration can be renewed by reading it again.
             if let Some(store) =
                 server.store().filter(|_| settings.store().is_some_and(|config| !config.uses_environment))
             {
@@ -285,6 +299,7 @@ impl Serve {
     }
 }
 
+/// Whether the node is both broker and controller, and its configuration names no quorum.
 fn is_alone(settings: &Settings) -> bool {
     settings.is_broker() && settings.is_controller() && roles::controllers(settings).is_empty()
 }

@@ -26,6 +26,8 @@ pub(super) fn problems(settings: &Settings) -> Vec<String> {
     directories.filter_map(|directory| problem(&directory, (user, group), &is_foreign)).collect()
 }
 
+/// The message for one log directory, or `None` if the node can use all files in it. `is_foreign` takes a path and its
+/// owner, and is true if the node cannot use it. `user` and `group` are the node's ids, for the `chown` command.
 fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Path, u32) -> bool) -> Option<String> {
     // `chown -R` does not follow a link that it is given.
     let directory = directory.canonicalize().ok()?;
@@ -44,6 +46,7 @@ fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Pat
             }
         }
         if metadata.is_dir() {
+            // The stack is popped from its end, so reversing the entries visits them in sorted order.
             pending.extend(entries(&path).into_iter().rev());
         }
     }

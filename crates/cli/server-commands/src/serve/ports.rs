@@ -26,6 +26,7 @@ impl Ports {
     /// The port that replaces a default one.
     pub(super) fn instead_of(self, default: u16) -> u16 {
         match self {
+            // The distance wraps if the client port is below its default, and the addition wraps back.
             Ports::From(client) => default.wrapping_add(client.wrapping_sub(CLIENT)),
             Ports::Free => 0,
         }

@@ -1,5 +1,8 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the
 //! broker.
+//!
+//! A condition is a named problem that the node reports to its operator. A `Raiser` raises conditions, which last until
+//! it clears them or is dropped.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -56,6 +59,7 @@ const SERVICES: &[(&str, Configure)] = &[
 ];
 
 /// Reads a service's keys, together with those that it inherits from the node's identity.
+/// The identity is the certificates in `vltava.identity.dir`.
 fn configure_with_identity(name: &str, configure: Configure, mut setup: Setup) -> Result<Configured, Failure> {
     let all = [Service::Connect, Service::Registry, Service::Tables, Service::Console, Service::Proxy];
     let service = all.into_iter().find(|service| service.name() == name).expect("each service has a name");
@@ -83,6 +87,7 @@ pub(crate) fn check_features(settings: &Settings) -> Result<(), Failure> {
 pub(super) fn on_by_default(settings: &Settings) -> Vec<(&'static str, u16)> {
     let listeners = settings.listeners();
     let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
+    // `first` is the listener to which the services connect.
     // With a secured listener, the registry and the proxy would need credentials.
     let is_plaintext = first.is_some_and(|listener| listener.security_protocol == SecurityProtocol::Plaintext);
     let services = [
@@ -105,8 +110,9 @@ pub(super) struct Checked {
     pub(super) services: Vec<Configured>,
 }
 
+/// Reads the keys of every service that is turned on, in the order of a start, without starting any.
 pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
-    // No port is bound, and no service connects while it reads its keys.
+    // No port is bound, and no service connects while it reads its keys, so any address will do.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let addresses = settings.listeners().all.iter().map(|listener| (listener.name.clone(), address)).collect();
     let node = Node { settings, file, addresses, advertised: None };
@@ -114,6 +120,7 @@ pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
     let mut started = Vec::new();
     for (name, configure) in SERVICES {
         let Some(setup) = node.setup(name, &started) else { continue };
+        // The first key is `listeners`. It stands in for the URLs that the running service would report.
         let urls = setup.properties[0].1.clone();
         match configure_with_identity(name, *configure, setup) {
             Ok(mut configured) => {
@@ -166,7 +173,9 @@ fn is_servers_key(key: &str) -> bool {
 pub(super) struct Services {
     /// The name and the URL of each.
     pub(super) addresses: Vec<(&'static str, String)>,
+    /// Dropping a sender stops its service.
     stops: Vec<oneshot::Sender<()>>,
+    /// Each completes when its service has ended.
     ends: Vec<oneshot::Receiver<()>>,
     /// Holds a condition for each service that has failed.
     raiser: Arc<Raiser>,
@@ -198,13 +207,17 @@ impl Services {
             let (attempt, address) = launch.attempt();
             services.stops.push(attempt.stop);
             services.ends.push(attempt.ended);
+            // Later services need this one's URLs, so the start waits for them, but not for long.
             match address.recv_timeout(STOP_TIMEOUT) {
                 Ok(listening) => {
                     launch.note_start(&listening);
                     services.addresses.push((*name, listening.urls.clone()));
                     started.push((*name, listening));
                 }
+                // The service has failed. It is tried again only if the operator has asked for it.
                 Err(mpsc::RecvTimeoutError::Disconnected) if is_requested => services.keep_trying(launch, server),
+                // The service is slow. The node continues, and the broker still learns the registry's URLs when they
+                // arrive.
                 Err(mpsc::RecvTimeoutError::Timeout) => {
                     tokio::task::spawn_blocking(move || address.recv().map(|listening| launch.note_start(&listening)));
                 }
@@ -212,6 +225,7 @@ impl Services {
             }
         }
 
+        // A build with the profile `quick` names the parts in use that it has not optimized.
         let mut unoptimized: Vec<&str> = started.iter().map(|(name, _)| *name).collect();
         unoptimized.extend(settings.store().map(|_| "object storage"));
         if settings.listeners().all.iter().any(|listener| listener.security_protocol.has_tls()) {
@@ -221,11 +235,13 @@ impl Services {
         services
     }
 
-    /// A port may be in use, or a server may be down, only for a while.
+    /// Tries to start a failed service again in the background. A port may be in use, or a server may be down, only for
+    /// a while.
     fn keep_trying(&mut self, launch: Launch, server: &Server) {
         let (stop, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel::<()>();
         let conditions = server.conditions().clone();
+        // The function says whether the operator allows automatic repairs at the time of its call.
         let may_repair = server.repair_switch();
         tokio::spawn(async move {
             let mut running = None;
@@ -234,6 +250,7 @@ impl Services {
                 _ = stopped => {}
                 never = launch.repeat(&mut running, &conditions, may_repair) => match never {},
             }
+            // The node is stopping, so the latest attempt is stopped and awaited.
             if let Some(Attempt { stop, ended }) = running {
                 drop(stop);
                 // The sender is dropped at the end, so both results mean the same.
@@ -261,6 +278,7 @@ struct Launch {
     configure: Configure,
     setup: Setup,
     raiser: Arc<Raiser>,
+    /// The operator has set the service's listener, as opposed to a default that turns it on.
     is_requested: bool,
     on_start: Option<OnRegistryStart>,
 }
@@ -272,13 +290,15 @@ struct Attempt {
 }
 
 impl Launch {
+    /// Passes the URLs of a service that listens to `on_start`, which only the registry has.
     fn note_start(&self, listening: &Listening) {
         if let Some(on_start) = &self.on_start {
             on_start(identity::own_urls(&self.setup.node, &self.setup.addresses, &listening.urls));
         }
     }
 
-    /// The receiver gets the service's URLs, or is disconnected if the service does not start.
+    /// Starts the service on a thread of its own. The receiver gets the service's URLs, or is disconnected if the
+    /// service does not start.
     fn attempt(&self) -> (Attempt, mpsc::Receiver<Listening>) {
         let (listening, address) = mpsc::channel();
         let (stop, stopped) = oneshot::channel();
@@ -288,10 +308,12 @@ impl Launch {
         let setup = self.setup.clone();
         let raiser = self.raiser.clone();
         let thread = runtime::spawn_thread(name, move || {
+            // A panic of the service is reported like any other failure.
             let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, configure, setup, link, &raiser)));
             if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
                 report(&raiser, name, &failure.to_string(), is_requested);
             }
+            // This completes `Attempt::ended`.
             drop::<oneshot::Sender<()>>(end);
         });
         if let Err(error) = thread {
@@ -302,6 +324,7 @@ impl Launch {
 
     /// Tries until the service listens. One that ends after that is not started again, because it may have left work
     /// behind.
+    /// It never returns, and leaves the latest attempt in `running`, so that the caller can stop it.
     async fn repeat(
         &self,
         running: &mut Option<Attempt>,
@@ -320,6 +343,8 @@ impl Launch {
                 break;
             }
         }
+
+        // The service listens, so its condition ends, and the node logs and counts an automatic repair.
         self.raiser.clear_where(&SERVICE_STOPPED, |subject| subject.key.as_deref() == Some(self.name));
         conditions
             .repaired(&SERVICE_STOPPED, format_args!("the {} service has started at a further attempt", self.name));
@@ -327,7 +352,8 @@ impl Launch {
     }
 }
 
-/// A default port that is taken is routine: a second node on one machine finds it so.
+/// Reports that a service has failed, usually as a condition. A default port that is taken is routine and gets only a
+/// warning: a second node on one machine finds it so.
 fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
     let in_use = std::io::Error::from(rustix::io::Errno::ADDRINUSE).to_string();
     if !is_requested && cause.contains(&in_use) {
@@ -337,6 +363,7 @@ fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
     }
 }
 
+/// Configures a service and runs it on a runtime of its own, until the node stops it through `link` or it fails.
 fn run_on_own_threads(
     name: &str,
     configure: Configure,
@@ -349,12 +376,15 @@ fn run_on_own_threads(
     for warning in configured.warnings.iter() {
         terminal::warn(warning);
     }
-    let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
+    let no_busy_polling = Duration::ZERO;
+    let runtime = runtime::serving_threads(name, MAX_THREADS, no_busy_polling)?;
 
     let http = configured.http;
+    // The problem is a service that admits anyone on the network although its cluster restricts clients.
     match exposure::in_node(&http, &node) {
         Some(problem) if has_never_started(&http, &node) => return Err(Failure::new(problem)),
         Some(problem) => exposure::raise(raiser, &http, &problem),
+        // The service may use another cluster, so only that cluster's settings can show the problem.
         None if has_own_servers(&node, &http) && http.accidental_listener().is_some() => {
             let raiser = raiser.clone();
             runtime.spawn(async move {
@@ -370,7 +400,9 @@ fn run_on_own_threads(
     result
 }
 
-/// A configuration that started an open service once must still start. This one has always been rejected.
+/// Whether an open service must fail instead of only raising a condition. A configuration that started an open service
+/// once must still start. Only a proxy that uses its own node beside an authenticating listener has always been
+/// rejected.
 fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
     let uses_own_node = http.service() == Service::Proxy && node.explicit("vltava.proxy.bootstrap.servers").is_none();
     uses_own_node && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
@@ -398,6 +430,7 @@ impl Node<'_> {
     }
 
     /// A service's keys. The first is `listeners`.
+    /// `None` if the service is turned off.
     fn properties(&self, name: &str) -> Option<Pairs> {
         let listener =
             Some(self.settings.get_str(&format!("vltava.{name}.listener"))).filter(|listener| !listener.is_empty())?;
@@ -405,6 +438,7 @@ impl Node<'_> {
         let mut own = self.settings.with_prefix(&format!("vltava.{name}."));
         own.retain(|(key, _)| key != "listener");
         let mut pairs = vec![("listeners".to_owned(), url)];
+        // The service connects to this node, unless the operator has named brokers for it.
         if let Some((address, protocol)) = self.own_listener()
             && !own.iter().any(|(key, _)| is_servers_key(key))
         {

@@ -22,11 +22,13 @@ pub(super) fn warn(server: &Server, settings: &Settings, warnings: &[Warning]) {
     for (path, reason) in server.offline_directories() {
         terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
     }
+    // Files of another user can be the reason why a directory is offline.
     if !server.offline_directories().is_empty() {
         for problem in ownership::problems(settings).iter() {
             terminal::warn(problem);
         }
     }
+    // These are keys of the file that a dynamic config overrides.
     for warning in server.overridden_keys().iter() {
         terminal::warn(warning);
     }
@@ -35,7 +37,10 @@ pub(super) fn warn(server: &Server, settings: &Settings, warnings: &[Warning]) {
     }
 }
 
+/// Prints the page. `services` are the names and URLs of those that run, and `container_host` is the name under which
+/// containers reach this machine.
 pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, String)], container_host: Option<&str>) {
+    // The labels are padded to the longest listener name, or to the longest fixed label.
     let width = server.addresses().iter().map(|(name, _)| name.len()).fold("durability".len(), usize::max);
     let row = |name: &str, value: &dyn Display| format!("  {name:<width$} {value}");
 
@@ -63,6 +68,7 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
         page.push(String::new());
     }
 
+    // Only a broker has a listener for clients.
     if let Some(lines) = first_record(server, settings) {
         page.extend(["Send a first record:".to_owned(), lines]);
     } else if let Some(line) = describe_quorum(server, settings) {
@@ -112,6 +118,7 @@ fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
     Some(format!("  vltava quorum describe --bootstrap-controller {address}{config}"))
 }
 
+/// The commands that send a first record to a listener with this address and protocol.
 fn example(address: &str, protocol: SecurityProtocol) -> String {
     if protocol == SecurityProtocol::Plaintext {
         // The flag keeps a saved profile from sending the record to another cluster.

@@ -9,11 +9,13 @@ use super::Serve;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
+/// Gives `store` the credentials in the configuration of `serve` at each interval, for as long as the node runs.
 pub(super) async fn keep_renewed(serve: Serve, store: Store) {
     // A pipe can be read only once.
     if serve.file.as_ref().is_some_and(|file| !file.is_file()) {
         return;
     }
+    // A series of failures is logged only once.
     let mut has_failed = false;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -31,6 +33,7 @@ pub(super) async fn keep_renewed(serve: Serve, store: Store) {
     }
 }
 
+/// Reads the configuration again and applies its credentials. Returns true if they have changed.
 fn renew(serve: &Serve, store: &Store) -> Result<bool, String> {
     let (options, _) = serve.options().map_err(|error| error.to_string())?;
     options.settings.store().map_or(Ok(false), |config| store.renew_keys(&config).map_err(|error| error.to_string()))

@@ -34,6 +34,7 @@ impl TemporaryDirectory {
         })
     }
 
+    /// Creates and locks a private directory with a random name, after deleting those that killed nodes have left.
     fn create_in(parent: &Path) -> io::Result<TemporaryDirectory> {
         let parent = std::path::absolute(parent)?;
         if parent.to_str().is_none_or(|path| path.contains(',')) {
@@ -43,9 +44,11 @@ impl TemporaryDirectory {
 
         let path = parent.join(format!("{PREFIX}{:016x}", u64::from_le_bytes(runtime::random_bytes())));
         DirBuilder::new().mode(0o700).create(&path)?;
+        // The value exists before the next steps, so that its `Drop` deletes the directory if one of them fails.
         let mut directory = TemporaryDirectory { path, _lock: None };
         directory._lock = Disk::os().lock(&directory.path.join(OWNER))?;
-        // Only now may another node test the lock.
+        // `remove_abandoned` tests the lock only of a directory that has `data`, so that is created after the lock is
+        // held.
         Disk::os().create_dir_all(&directory.data())?;
         Ok(directory)
     }
@@ -77,6 +80,7 @@ fn remove_abandoned(parent: &Path) {
             && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
         let path = entry.path();
         let has_files = || [OWNER, DATA].iter().all(|name| disk.exists(&path.join(name)));
+        // A running node holds its lock, so getting it proves that the node has ended.
         if is_candidate
             && has_files()
             && let Ok(Some(_lock)) = disk.lock(&path.join(OWNER))

@@ -18,6 +18,7 @@ use super::store_access::{self, Writes};
 const TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) const SOFTWARE_NAME: &str = "vltava-check";
 
+/// The outcome of one attempt. A variant's text is the cause.
 pub(crate) enum Verdict {
     Passed,
     Unreachable(String),
@@ -31,6 +32,8 @@ impl Verdict {
         if is_retriable { Verdict::Unreachable(cause.to_string()) } else { Verdict::Rejected(cause.to_string()) }
     }
 
+    /// The verdict for a login. An error that a retry could resolve counts as unreachable, and any other as a
+    /// rejection.
     pub(crate) fn of_login<T>(result: Result<T, ConnectError>) -> Verdict {
         let Err(error) = result else { return Verdict::Passed };
         // A server that closes the connection at once may also be overloaded.
@@ -45,6 +48,7 @@ type Work = Pin<Box<dyn Future<Output = Verdict> + Send>>;
 pub(crate) struct Attempts(Vec<(String, Work)>);
 
 impl Attempts {
+    /// Adds an attempt, unless there is already one with this subject, which is its name in the report.
     pub(crate) fn add(&mut self, subject: String, work: impl Future<Output = Verdict> + Send + 'static) {
         if self.0.iter().all(|(known, _)| *known != subject) {
             self.0.push((subject, Box::pin(work)));
@@ -54,6 +58,7 @@ impl Attempts {
     /// Makes the connections that a service needs. `servers` take the place of its `bootstrap.servers`.
     pub(crate) fn add_login(&mut self, http: &HttpSettings, servers: Vec<String>) {
         for mut check in http.login_checks() {
+            // A connection to other brokers than the service's own keeps its servers.
             if check.client.bootstrap_servers == http.cluster().bootstrap_servers {
                 check.client.bootstrap_servers.clone_from(&servers);
             }
@@ -63,7 +68,8 @@ impl Attempts {
         }
     }
 
-    /// Asks the cluster whether a service may be open.
+    /// Asks the cluster whether a service that admits anyone on the network may do so: it may not if the brokers
+    /// restrict their clients. `prefix` is the start of the service's keys, for the remedy.
     pub(crate) fn add_exposure(&mut self, http: &HttpSettings, prefix: String) {
         let Some(listener) = http.accidental_listener() else { return };
         let subject = format!("whether {} may be open", listener.url());
@@ -71,6 +77,7 @@ impl Attempts {
         self.add(subject, async move {
             match exposure::in_cluster(&http, &prefix).await {
                 Ok(problem) => problem.map_or(Verdict::Passed, Verdict::Rejected),
+                // A failed request proves nothing, so it counts as unreachable.
                 Err(error) => Verdict::failure(error, true),
             }
         });
@@ -81,6 +88,7 @@ impl Attempts {
         self.add_store_that(config, Writes::Always);
     }
 
+    /// Tries to read a store, and to write it if `writes` says that the process would.
     pub(crate) fn add_store_that(&mut self, config: &StoreConfig, writes: Writes) {
         let store = match Store::open(config) {
             Ok(store) => store,
@@ -93,10 +101,13 @@ impl Attempts {
         self.add(format!("the object store {}", store.url()), store_access::try_out(store, writes));
     }
 
+    /// Runs all attempts at once, and collects their verdicts in the order in which they were added.
     pub(crate) async fn run(self) -> Findings {
         let spawn = |(subject, work)| (subject, tokio::spawn(tokio::time::timeout(TIMEOUT, work)));
         let mut findings = Findings::default();
+        // Collecting spawns every task before the first one is awaited.
         for (subject, running) in Vec::from_iter(self.0.into_iter().map(spawn)) {
+            // `None` stands for a timeout or a panic.
             let verdict = running.await.ok().and_then(Result::ok);
             let verdict = verdict.unwrap_or_else(|| Verdict::Unreachable(format!("no response within {TIMEOUT:?}")));
             let result = match verdict {
@@ -136,11 +147,13 @@ fn is_child_of_systemd() -> bool {
     let parent = std::os::unix::process::parent_id();
     // Only `systemd --user` sets this.
     let is_user_manager = std::env::var_os("MANAGERPID").is_some_and(|id| id == *parent.to_string());
+    // systemd sets `INVOCATION_ID` for a unit, and the system's manager is process 1.
     std::env::var_os("INVOCATION_ID").is_some() && (parent == 1 || is_user_manager)
 }
 
 impl Findings {
-    /// The systemd unit runs the check before each start. There it must not stop a node that would start.
+    /// Records an error, or under systemd a warning. The systemd unit runs the check before each start, and there it
+    /// must not stop a node that would start.
     pub(crate) fn add_error(&mut self, subject: String, message: String) {
         if is_child_of_systemd() {
             self.has_downgraded_error = true;
@@ -164,7 +177,8 @@ impl Findings {
         if self.is_valid() { "The configuration is valid." } else { "The configuration has errors." }
     }
 
-    /// `warnings` are the others of the check.
+    /// Adds the attempts, warnings and errors to the report. An error makes its exit code 1. `warnings` are those of
+    /// the rest of the check.
     pub(crate) fn add_to(self, report: &mut Report, warnings: Vec<String>) {
         for line in self.lines() {
             report.line(line);

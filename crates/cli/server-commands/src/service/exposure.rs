@@ -2,6 +2,9 @@
 //!
 //! A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions. A
 //! service that connects there would pass those on to anyone.
+//!
+//! The accidental listener is one on which anyone on the network acts with the service's permissions, although no key
+//! says that this is meant. It is a problem only if the cluster has a restriction: authentication or ACLs.
 
 use std::time::Duration;
 
@@ -20,6 +23,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 const HAS_ACLS: &str = "the cluster has ACLs";
 
 /// How a broker with these settings restricts its clients, if it does.
+/// `value` looks up a key in the broker's settings.
 fn restriction<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
     let acls = value("authorizer.class.name").filter(|class| !class.trim().is_empty()).map(|_| HAS_ACLS.to_owned());
     authenticating_listener(value).map(|name| format!("the listener {name} authenticates its clients")).or(acls)
@@ -30,6 +34,7 @@ pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str
     let items = |key| value(key).unwrap_or_default().split(',').map(|item| item.trim().to_uppercase());
     for listener in items("listeners") {
         let name = listener.split("://").next().unwrap_or_default();
+        // The map has entries `NAME:PROTOCOL`. A listener without an entry is named after its protocol.
         let mapped = |entry: String| Some(entry.strip_prefix(name)?.trim_start().strip_prefix(':')?.trim().to_owned());
         let protocol = items("listener.security.protocol.map").find_map(mapped).unwrap_or_else(|| name.to_owned());
         let client_auth = value(&format!("listener.name.{}.ssl.client.auth", name.to_lowercase()));
@@ -46,6 +51,7 @@ pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str
 }
 
 /// The problem and its remedies. `prefix` is the start of the service's keys.
+/// `None` if the service has no accidental listener.
 fn problem(http: &HttpSettings, restriction: &str, prefix: &str) -> Option<String> {
     let url = http.accidental_listener()?.url();
     let client = http.service().client_prefix();
@@ -76,11 +82,13 @@ pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Opti
 
     let admin = Admin::new(AdminConfig::new(http.cluster().clone()));
     let admin = admin.map_err(|error| AdminError::Invalid(error.to_string()))?.within(REQUEST_TIMEOUT);
+    // The first broker that responds decides. If none does, the last error is returned.
     let mut failure = AdminError::Unanswered("describe_configs");
     for node in admin.nodes().await? {
         let described = admin.describe_configs([ConfigResource::broker(node.id)], DescribeConfigs::default()).await;
         let found = match described.into_values().next() {
             Some(Ok(entries)) => restriction(&|key| entries.iter().find(|entry| entry.name == key)?.value.as_deref()),
+            // Only an authorizer denies this request, so the denial itself shows a restriction.
             Some(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 Some(HAS_ACLS.to_owned())
             }
@@ -95,6 +103,7 @@ pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Opti
     Err(failure)
 }
 
+/// Raises the condition, which is a named problem for the operator, that this service is open.
 pub(crate) fn raise(raiser: &Raiser, http: &HttpSettings, problem: &str) {
     raiser.raise_now(SERVICE_OPEN.because(problem).key(http.service().name()));
 }
@@ -113,8 +122,11 @@ pub(crate) async fn until_found(http: &HttpSettings, prefix: &str) -> String {
 /// Reports the problem of a service that runs as its own process, for as long as that runs.
 pub(crate) async fn watch(http: HttpSettings) {
     let Some(listener) = http.accidental_listener() else { return };
-    let problem = until_found(&http, "").await;
+    let no_prefix = "";
+    let problem = until_found(&http, no_prefix).await;
 
+    // This process has no node, so it keeps its own conditions and sends them to a broker. The condition lasts as long
+    // as `raiser` lives.
     let conditions = Conditions::new(&listener.advertised(None).url(), Clock::system(), Random::system());
     let raiser = conditions.raiser();
     raise(&raiser, &http, &problem);

@@ -1,4 +1,7 @@
 //! The identity of a service's own process, and what `--check` prints about an identity.
+//!
+//! An identity is the directory of certificates in `vltava.identity.dir`. An `Expansion` holds the keys that a service
+//! inherits from it.
 
 use std::time::Duration;
 
@@ -17,7 +20,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, Failure> {
     let given = Properties::from_iter(pairs.iter().cloned());
     let Some(identity) = Identity::of(&given) else { return Ok(Expansion::default()) };
-    let expansion = identity.expand(service, &given, None).map_err(Failure::new)?;
+    let no_host_node = None;
+    let expansion = identity.expand(service, &given, no_host_node).map_err(Failure::new)?;
     for (key, value) in expansion.keys.iter() {
         pairs::set(pairs, key, value);
     }
@@ -25,16 +29,18 @@ pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, F
 }
 
 /// Waits until the cluster has confirmed that the service is no super user.
+/// A service lends its permissions to its callers, so it must not start as one.
 pub(super) async fn require_no_super_user(expansion: &Expansion) -> Result<(), Failure> {
-    let mut last = None;
+    let mut last_error = None;
     loop {
         match expansion.check_privileges().await {
             Ok(()) => return Ok(()),
             Err(error @ PrivilegeError::SuperUser(_)) => return Err(Failure::new(error)),
-            Err(error) if last.as_ref() == Some(&error) => {}
+            // The same error is not printed twice in a row.
+            Err(error) if last_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 terminal::warn(&format!("{error}; the service starts when the cluster responds"));
-                last = Some(error);
+                last_error = Some(error);
             }
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -43,6 +49,7 @@ pub(super) async fn require_no_super_user(expansion: &Expansion) -> Result<(), F
 
 /// The same check for `--check`.
 pub(super) fn add_attempt(attempts: &mut Attempts, expansion: &Expansion) {
+    // Only a service that connects with a certificate of the identity has permissions to check.
     if !expansion.has_login() {
         return;
     }
@@ -50,6 +57,7 @@ pub(super) fn add_attempt(attempts: &mut Attempts, expansion: &Expansion) {
     attempts.add("the permissions of the identity".to_owned(), async move {
         match expansion.check_privileges().await {
             Ok(()) => Verdict::Passed,
+            // `Unknown` means that the cluster has not reported the permissions, which a later attempt may resolve.
             Err(error) => Verdict::failure(&error, matches!(error, PrivilegeError::Unknown(..))),
         }
     });

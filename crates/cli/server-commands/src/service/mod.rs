@@ -1,6 +1,9 @@
 //! How a service starts and stops, in a node or as its own process.
 //!
 //! In a node, reading a service's keys is a step of its own, which `vltava serve --check` runs too.
+//!
+//! An identity is the directory of certificates in `vltava.identity.dir`, and an `Expansion` holds the keys that a
+//! service inherits from it. A condition is a named problem that is reported to the operator.
 
 pub(crate) mod attempts;
 pub(crate) mod certificates;
@@ -128,6 +131,8 @@ fn labeled<S: HttpService>(warnings: &[impl Display]) -> Vec<String> {
 }
 
 impl Configured {
+    /// Wraps the configuration of a service of type `S`. Its `run` starts the service, reports its URLs, and waits
+    /// until it fails or the node stops it.
     pub(crate) fn of<S: HttpService>(config: S::Config, warnings: &[impl Display]) -> Configured {
         let http = S::http(&config).clone();
         let store = S::store(&config);
@@ -145,6 +150,8 @@ impl Configured {
             service.stop().await;
             Ok(())
         };
+
+        // Boxing hides the service's type, so that the node can treat all services alike.
         let run = Box::new(move |link| -> Running { Box::pin(run(link)) });
         Configured { warnings: labeled::<S>(warnings), http, store, directory, expansion: Expansion::default(), run }
     }
@@ -162,13 +169,19 @@ pub(crate) fn read_properties(
     for (key, value) in variables.into_iter().chain(config_file::arguments("--set", set)?) {
         pairs::set(&mut pairs, &key, &value);
     }
+
     warnings.extend(config::comments_behind_values(&pairs));
+    // This replaces the `${…}` variables of config providers, whose own keys are then removed.
     warnings.extend(pairs::look_up(&mut pairs)?);
     for warning in warnings.iter() {
         terminal::warn(&warning.to_string());
     }
+
     pairs.retain(|(key, _)| !config::is_about_providers(key));
-    login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), false)?;
+    // The service's Kafka client gets its login from the JAAS file if its keys have none.
+    let inherits_unprefixed_keys = false;
+    login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), inherits_unprefixed_keys)?;
+    // Sizes and durations with units become plain numbers.
     let mut pairs = config::units::all_plain(pairs);
     let expansion = identity::expand(service, &mut pairs)?;
     Ok((pairs, expansion))
@@ -183,11 +196,13 @@ pub(crate) fn check(
 ) -> Result<Report, Failure> {
     let mut attempts = Attempts::default();
     attempts.add_login(http, http.cluster().bootstrap_servers.clone());
-    attempts.add_exposure(http, String::new());
+    let no_key_prefix = String::new();
+    attempts.add_exposure(http, no_key_prefix);
     identity::add_attempt(&mut attempts, expansion);
     if let Some(store) = store {
         attempts.add_store(&store);
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let findings = runtime.block_on(attempts.run());
     // A host name that is still being looked up must not keep the program.
@@ -205,6 +220,7 @@ pub(crate) fn check(
 
 /// The warnings about Java's options, for a process with this store.
 pub(crate) fn java_warnings(store: Option<&StoreConfig>) -> Vec<String> {
+    // Java's trust store does not apply to the store's client, which matters only if that uses the network.
     let is_remote = store.is_some_and(|store| !store.url.starts_with("file:"));
     java_options::warnings().into_iter().chain(java_options::store_warning().filter(|_| is_remote)).collect()
 }
@@ -231,25 +247,31 @@ impl OwnProcess<'_> {
             if let Some(problem) = S::directory(&config).as_deref().and_then(store_access::unwritable) {
                 return Err(Failure::new(problem));
             }
-            return Ok(check(S::http(&config), &self.expansion, store, warnings)?.print(false)?);
+            let as_json = false;
+            return Ok(check(S::http(&config), &self.expansion, store, warnings)?.print(as_json)?);
         }
 
         terminal::quick_build::note_unoptimized(&[S::TITLE]);
         let _loggers = Loggers::start(self.log)?;
-        let runtime = runtime::serving_threads(self.thread_name, self.max_threads, Duration::ZERO)?;
+        let no_busy_polling = Duration::ZERO;
+        let runtime = runtime::serving_threads(self.thread_name, self.max_threads, no_busy_polling)?;
         let result = runtime.block_on(serve_alone::<S>(config, &self.expansion));
         runtime.shutdown_background();
         result.map(|()| ExitCode::SUCCESS)
     }
 }
 
+/// Starts a service in its own process, prints its start page, and runs it until it fails or a signal arrives.
 async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
+    // The two steps that wait for the cluster can take any time, so a signal ends them.
     tokio::select! {
         biased;
         checked = identity::require_no_super_user(expansion) => checked?,
         () = signals.any() => return Ok(()),
     }
+
+    // These tasks report a listener that is open by accident, and certificates that expire.
     tokio::spawn(exposure::watch(S::http(&config).clone()));
     certificates::watch_alone(S::http(&config), S::owner(&config));
     let mut service = S::start(config).await?;
@@ -258,6 +280,7 @@ async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -
         loaded = service.load() => loaded?,
         () = signals.any() => return Ok(()),
     }
+
     let listeners: String = service.urls().iter().map(|url| format!("  listener {url}\n")).collect();
     terminal::tell(&format!("Vltava {} {}\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION"), S::TITLE));
     tokio::select! {
@@ -287,6 +310,7 @@ impl StopSignals {
         })
     }
 
+    /// Waits for the next signal that asks for a stop.
     pub(crate) async fn any(&mut self) {
         loop {
             tokio::select! {

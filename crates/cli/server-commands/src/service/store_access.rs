@@ -27,13 +27,18 @@ pub(crate) enum Writes {
     },
 }
 
+/// Tries to list the store and, if the process would write to it, to write. For a `file://` store, a check of the
+/// directory's permissions replaces the write.
 pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
     let directory = store.location().strip_prefix("file://").map(PathBuf::from);
+    // The prefix is that of the check's own probes, so the list is short.
     let readable = match store.list(SOFTWARE_NAME).await {
         // A start creates the directory of a `file://` store.
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     };
+    // `Ok(Some(id))` if the node's own store belongs to another cluster. That can be another store than the one being
+    // tried.
     let other_owner = match &writes {
         Writes::Never => return verdict(readable),
         Writes::IfOwner { store, cluster_id } if readable.is_ok() => {
@@ -57,6 +62,7 @@ pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
     verdict(write_and_delete(&store).await)
 }
 
+/// An unavailable store may come back, so it counts as unreachable. Any other error is a rejection.
 fn verdict(result: Result<(), StoreError>) -> Verdict {
     match result {
         Ok(()) => Verdict::Passed,
@@ -64,10 +70,11 @@ fn verdict(result: Result<(), StoreError>) -> Verdict {
     }
 }
 
-/// Only a request shows what a bucket's policy allows.
+/// Writes, reads and deletes an object with a random name. Only a request shows what a bucket's policy allows.
 async fn write_and_delete(store: &Store) -> Result<(), StoreError> {
     let name = format!("{SOFTWARE_NAME}-{:016x}/probe", Random::system().next_u64());
     store.put(&name, Bytes::from_static(PROBE)).await?;
+    // The probe is deleted even if the read has failed.
     let read = store.get(&name, PROBE.len() as u64).await;
     store.delete(&name).await?;
     read.map(drop)
@@ -101,6 +108,7 @@ fn write_problem(directory: &Path, remedy: fn(&Path) -> String) -> Option<String
         return Some(format!("{} is not a directory", existing.display()));
     }
 
+    // Creating an entry in a directory needs both write and search permission.
     let error = rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK).err()?;
     let problem = format!("user {} cannot write to {}: {error}", geteuid().as_raw(), existing.display());
     Some(if error == rustix::io::Errno::ACCESS { format!("{problem}; {}", remedy(&directory)) } else { problem })

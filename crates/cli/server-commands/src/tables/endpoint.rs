@@ -37,8 +37,10 @@ pub(crate) async fn describe(settings: &Settings, topic: &str) -> Result<Option<
         Endpoint { url: None, source: http::Source::default(), login: HttpLogin::default(), timeout_ms: 5000 };
     let base = endpoint.named_url(settings)?;
     match endpoint.request(settings, base.as_deref(), Method::GET, &[topic], None).await {
+        // The outer result is that of the connection, and the inner one that of the HTTP status.
         Ok(Ok(table)) => Ok(Some(table)),
         Ok(Err((StatusCode::NOT_FOUND, _))) => Ok(None),
+        // Without a configured URL the default one was tried, at which no service needs to run.
         Err(_) if base.is_none() => Ok(None),
         Ok(Err((_, failure))) | Err(failure) => Err(failure),
     }
@@ -55,6 +57,7 @@ impl Endpoint {
         block_on(self.request(&settings, base.as_deref(), method, path, query))?.map_err(|(_, failure)| failure)
     }
 
+    /// The URL of the flag, the variable or the settings, in that order. `None` if none of them has one.
     fn named_url(&self, settings: &Settings) -> Result<Option<String>, Failure> {
         match self.url.clone().or_else(|| http::url_in_variable(TABLES_URL_KEY)) {
             None => http::url_in_settings(settings, TABLES_URL_KEY),
@@ -62,6 +65,8 @@ impl Endpoint {
         }
     }
 
+    /// Sends one request to the service at `base`, or at the default URL. It fails if no JSON response arrives, and an
+    /// error status is the inner `Err`.
     async fn request(
         &self,
         settings: &Settings,
@@ -70,10 +75,12 @@ impl Endpoint {
         path: &[&str],
         query: Option<&str>,
     ) -> Result<Response, Failure> {
+        // The topic becomes a segment of the URL, so it must be a valid name.
         path.first()
             .map(|topic| types::validate_topic_name(topic))
             .transpose()
             .map_err(|error| Failure::usage(error.to_string()))?;
+
         let base = base.unwrap_or(DEFAULT_URL);
         let is_valid = |url: &Url| matches!(url.scheme(), "http" | "https") && url.username().is_empty();
         let url = Url::parse(&if base.contains("://") { base.to_owned() } else { format!("http://{base}") })
@@ -85,6 +92,7 @@ impl Endpoint {
         }
         url.set_query(query);
 
+        // The flags' login applies, or else the Kafka login if the settings list this URL for it.
         let Access { tls, credential } = self.login.access(settings, TABLES_URL_KEY, &[url.as_str()])?;
         let client = http_client::Builder::new(tls).timeout(Duration::from_millis(self.timeout_ms.into())).build()?;
         let request = http::authorize(client.request(method, url), credential.as_ref());
@@ -99,8 +107,8 @@ impl Endpoint {
         let mut response = sent.await.map_err(|error| unreachable(error.into()))?;
         let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unreachable)?;
         let status = response.status();
-        let foreign = |_| Failure::new(format!("{base} is no table writer: it returned {status} without JSON"));
-        let body: Value = serde_json::from_slice(&body).map_err(foreign)?;
+        let not_json = |_| Failure::new(format!("{base} is no table writer: it returned {status} without JSON"));
+        let body: Value = serde_json::from_slice(&body).map_err(not_json)?;
 
         let message = match body["message"].as_str() {
             _ if status.is_success() => return Ok(Ok(body)),

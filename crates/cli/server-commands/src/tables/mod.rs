@@ -89,6 +89,8 @@ impl Tables {
         let query = flags.into_iter().flatten().collect::<Vec<_>>().join("&");
         let query = Some(query.as_str()).filter(|query| !query.is_empty());
 
+        // Each remaining subcommand is one request about a table. `suffix` follows the topic in the path, and `show`
+        // turns the response into text.
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {
@@ -111,6 +113,7 @@ impl Tables {
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
         let response = named.request.endpoint.call(method, &path, query)?;
         show(&response, &mut report);
+        // The sentences are already in the response, whose fields all go into the JSON document.
         warn_of_unknowns(std::iter::once(&response));
         for (key, value) in response.as_object().into_iter().flatten() {
             report.set(key, value.clone());
@@ -133,11 +136,13 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
 
 /// Prints what the service could not read of these tables, and returns the sentences.
 fn warn_of_unknowns<'v>(tables: impl Iterator<Item = &'v Value>) -> Vec<String> {
+    // `Unknowns` collects what a command could not read.
     let unknowns = vltava_client::Unknowns::default();
     for sentence in tables.flat_map(|table| items(&table["unknown"])).filter_map(Value::as_str) {
         unknowns.note(sentence);
     }
-    terminal::output::warn_of_unknowns(&unknowns, &[])
+    let already_reported = &[];
+    terminal::output::warn_of_unknowns(&unknowns, already_reported)
 }
 
 fn size_cell(bytes: &Value) -> String {
@@ -157,6 +162,7 @@ fn show_list(tables: &Value, report: &mut Report) {
     );
 }
 
+/// Describes one table: its state, its columns, and how query engines connect to it.
 fn show_table(table: &Value, report: &mut Report) {
     let cause = table["cause"].as_str().map(|cause| format!(": {cause}")).unwrap_or_default();
     let files = cell(&table["files"]);
@@ -176,6 +182,7 @@ fn show_table(table: &Value, report: &mut Report) {
         report.line(format_args!("{label:<11}{text}"));
     }
 
+    // `last_read` is the result of the last snapshot of the source, against which the table corrects its rows.
     if let Some(rows) = table["last_read"]["rows"].as_u64() {
         let count = |name: &str| table["last_read"][name].as_u64().map_or("-".to_owned(), |count| count.to_string());
         report.line(format_args!(
@@ -206,6 +213,7 @@ fn show_table(table: &Value, report: &mut Report) {
     }
 }
 
+/// Lists the causes that the request has accepted. There are none if the table was not stopped.
 fn show_resumed(response: &Value, report: &mut Report) {
     let topic = cell(&response["topic"]);
     for cause in items(&response["accepted"]) {

@@ -37,8 +37,11 @@ pub(super) struct Serve {
 
 impl Serve {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let (pairs, expansion) = read_properties(Service::Tables, self.file.as_deref(), Vec::new(), &self.set)?;
-        let (config, warnings) = TablesConfig::from_properties(pairs, Vec::new()).map_err(Failure::new)?;
+        let no_variables = Vec::new();
+        // `expansion` is what the service inherits from the certificates in `vltava.identity.dir`.
+        let (pairs, expansion) = read_properties(Service::Tables, self.file.as_deref(), no_variables, &self.set)?;
+        let no_node_store = Vec::new();
+        let (config, warnings) = TablesConfig::from_properties(pairs, no_node_store).map_err(Failure::new)?;
         let process = OwnProcess {
             thread_name: "tables",
             max_threads: MAX_THREADS,
@@ -85,10 +88,12 @@ impl HttpService for Tables {
     }
 }
 
+/// Configures the table service inside a node, with the node's Schema Registry and object store as its defaults.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let pairs = setup.registry_url().into_iter().chain(setup.properties).collect();
     let (config, warnings) =
         TablesConfig::from_properties(pairs, setup.node.with_prefix("vltava.store.")).map_err(Failure::new)?;
+    // The pattern `topics` must leave out the topics in which the node's other services keep their state.
     let keys = setup.node.with_prefix("vltava.").into_iter();
     let topics = keys.filter(|(key, _)| TOPIC_KEY_ENDS.iter().any(|end| key.ends_with(end)));
     let config = config.beside_services(topics.map(|(_, topic)| topic.trim().to_owned()).collect());

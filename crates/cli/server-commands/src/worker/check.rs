@@ -36,6 +36,7 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn run(self, as_json: bool) -> Result<ExitCode, Failure> {
         let worker = serve::load(Mode::Distributed, self.worker, &[])?;
+
         let mut report = Report::new();
         let mut files = Vec::new();
         let mut configurations = Vec::new();
@@ -74,9 +75,11 @@ impl Check {
         }
 
         report.set("connectors", documents);
-        let is_failed = !report.has_failures() && assessments.iter().any(|assessment| result(assessment) != "native");
+        // A file that cannot be read gives the exit code 1, which takes precedence.
+        let has_failed_check =
+            !report.has_failures() && assessments.iter().any(|assessment| result(assessment) != "native");
         let code = report.print(as_json)?;
-        Ok(if is_failed { ExitCode::from(CHECK_FAILED) } else { code })
+        Ok(if has_failed_check { ExitCode::from(CHECK_FAILED) } else { code })
     }
 }
 
@@ -87,6 +90,7 @@ fn read(file: &Path) -> Result<BTreeMap<String, String>, Failure> {
     trial::properties(&connector_file::read(file)?)
 }
 
+/// The word in the column RESULT. `apache` means that only Apache Kafka's worker can run the connector.
 fn result(assessment: &Assessment) -> &'static str {
     match (assessment.unsupported.is_empty(), assessment.invalid.is_empty()) {
         (false, _) => "apache",

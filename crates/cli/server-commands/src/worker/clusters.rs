@@ -30,7 +30,9 @@ impl Cluster {
     }
 
     /// `NAME=HOST` has Connect's default port. A cluster without a name is called by its address.
+    /// `None` if the URL is invalid or has a password.
     fn parse(item: &str) -> Option<Cluster> {
+        // An equals sign after a slash or a colon is part of a URL, and ends no name.
         let named = item.split_once('=').filter(|(name, _)| !name.is_empty() && !name.contains(['/', ':']));
         let address = named.map_or(item, |(_, address)| address);
         let url = match address {

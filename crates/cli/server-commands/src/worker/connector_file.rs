@@ -37,6 +37,7 @@ pub(super) fn read(file: &Path) -> Result<Value, Failure> {
     parse(file, &input::secret_bytes(file)?)
 }
 
+/// Parses the bytes as JSON if the file's extension or their first character says so, and otherwise as properties.
 fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
     let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
         || config::text::decode(bytes).is_ok_and(|text| input::without_comments(&text).trim_start().starts_with('{'));
@@ -50,9 +51,11 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
         }
         pairs.into_iter().collect()
     };
+
     if !document.is_object() {
         return Err(Failure::new("expected a JSON object with the connector's keys").about(file.display()));
     }
+    // A flat object is only the configuration, which then also has the name.
     let mut connector = if document["config"].is_object() { document } else { json!({ "config": document }) };
     if connector["name"].is_null() {
         connector["name"] = connector["config"]["name"].clone();

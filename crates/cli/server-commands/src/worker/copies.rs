@@ -1,4 +1,8 @@
 //! What the copies of a table have corrected at a snapshot that replaces their rows.
+//!
+//! A copy is an Iceberg table or a SQL sink that follows a database table through its topic. In a snapshot, the source
+//! connector reads that table again, and each copy corrects or removes the rows that differ. The signal is the id of
+//! the request that started the snapshot.
 
 use std::time::Duration;
 
@@ -80,6 +84,7 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
             unknown.push(format!("cannot check an Iceberg table of {topic}: {failure}"));
             None
         });
+        // Only a running table that upserts by key replaces its rows.
         let is_upsert = table.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
         if is_upsert {
             copies.push(Copy::Table(topic.clone()));
@@ -94,12 +99,14 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
         let config =
             |keys: &[&str]| keys.iter().find_map(|key| connector["info"]["config"][key].as_str()).unwrap_or_default();
         let class = config(&["connector.class"]);
+        // A sink removes rows only if it applies deletes, or if its table has no key.
         let may_remove =
             config(&["delete.enabled"]) == "true" || matches!(config(&["pk.mode", "primary.key.mode"]), "" | "none");
         if (class == "sql-sink" || class.contains("JdbcSink"))
             && may_remove
             && connector["status"]["connector"]["state"] == "RUNNING"
         {
+            // Connect's active topics are those that the connector has actually read.
             let active = rest.get(&["connectors", name, "topics"], "").await.unwrap_or_else(|failure| {
                 unknown.push(format!("cannot check the sink {name}, because its topics cannot be listed: {failure}"));
                 Value::Null
@@ -115,15 +122,16 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
 
 /// Waits for the copies of these topics, and adds their results to the report.
 pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, report: &mut Report) -> Result<(), Failure> {
-    let mut unknown = Vec::new();
-    let copies = find(rest, topics, &mut unknown).await;
-    for sentence in unknown.iter() {
+    let mut unchecked = Vec::new();
+    let copies = find(rest, topics, &mut unchecked).await;
+    for sentence in unchecked.iter() {
         terminal::warn(&terminal::visible(sentence));
     }
     if !copies.is_empty() {
         terminal::note("waiting for the copies");
     }
 
+    // All copies share one deadline. A failed request is repeated until then too.
     let deadline = Instant::now() + TIMEOUT;
     let mut entries = Vec::new();
     for copy in copies {
@@ -140,7 +148,7 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
         }
         report.line(copy.line(&result));
         if result.is_err() {
-            unknown.push(copy.line(&result));
+            unchecked.push(copy.line(&result));
         }
 
         let result = result.ok().flatten().unwrap_or_default();
@@ -153,6 +161,6 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
         );
     }
     report.set("copies", entries);
-    report.set("unknown", unknown);
+    report.set("unknown", unchecked);
     Ok(())
 }

@@ -46,6 +46,7 @@ impl Create {
             for (key, message) in info["warnings"].as_object().into_iter().flatten() {
                 terminal::warn(&format!("{key}: {}", cell(message)));
             }
+            // A connector that `vltava apply` or the operator manages will get its old configuration back.
             if exists {
                 ownership::warn(rest, &[name]).await;
             }
@@ -68,6 +69,7 @@ pub(super) struct Names {
 
 impl Names {
     /// Calls `PUT /connectors/NAME/ACTION` for each connector, or deletes it if there is no action.
+    /// `done` is the verb of the success message, such as `Paused`.
     pub(super) fn change(self, action: Option<&str>, done: &str) -> Result<Report, Failure> {
         self.endpoint.run(async |rest, report| {
             let mut changed = Vec::new();
@@ -84,6 +86,7 @@ impl Names {
                     Err(failure) => report.refuse("connector", name, failure),
                 }
             }
+            // A connector that `vltava apply` or the operator manages may have this change undone.
             ownership::warn(rest, &changed).await;
             report.set("connectors", changed);
             Ok(())
@@ -194,6 +197,7 @@ impl Offsets {
             } else if self.reset {
                 rest.call(Method::DELETE, &path, "", None).await?;
             }
+            // The offsets are read in every case, so that a change shows its result.
             let offsets = rest.get(&path, "").await?["offsets"].clone();
             let mut table = Table::new(&["PARTITION", "OFFSET"]);
             for entry in offsets.as_array().into_iter().flatten() {

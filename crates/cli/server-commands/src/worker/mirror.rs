@@ -1,4 +1,6 @@
 //! Runs a dedicated MirrorMaker process: one worker for each flow of an `mm2.properties`.
+//!
+//! A flow is the replication from one cluster to another.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,9 +22,16 @@ use crate::service::{READY_LINE, StopSignals, exposure, java_warnings};
 pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     let mut pairs = properties(file)?;
     let clusters = pairs.iter().rfind(|(key, _)| key == "clusters").map(|(_, list)| list.clone()).unwrap_or_default();
+    // Each cluster's client gets its login from the JAAS file if its keys have none.
+    let inherits_unprefixed_keys = true;
     for alias in clusters.split(',') {
-        terminal::login_file::add_to_prefixed_client(&mut pairs, &format!("{}.", alias.trim()), true)?;
+        terminal::login_file::add_to_prefixed_client(
+            &mut pairs,
+            &format!("{}.", alias.trim()),
+            inherits_unprefixed_keys,
+        )?;
     }
+
     let flows = connectors::mirror_workers(&pairs.into_iter().collect(), targets)?;
     if flows.is_empty() {
         return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
@@ -30,26 +39,32 @@ pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     for warning in java_warnings(None).iter() {
         terminal::warn(warning);
     }
+
     let loggers = Loggers::start("info")?;
     let flows = flows.into_iter().map(|flow| Ok((configure(file, &flow, &loggers)?, flow)));
     let flows = flows.collect::<Result<Vec<_>, Failure>>()?;
-    let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
+    let no_busy_polling = Duration::ZERO;
+    let runtime = runtime::serving_threads("connect", MAX_THREADS, no_busy_polling)?;
     let outcome = runtime.block_on(run_flows(flows));
     runtime.shutdown_background();
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
+/// The configuration of a flow's worker.
 fn configure(file: &Path, flow: &MirrorWorker, loggers: &Loggers) -> Result<WorkerConfig, Failure> {
     let pairs = flow.worker.clone().into_iter().collect();
     let mut config = parse(Mode::Distributed, pairs).map_err(|failure| failure.about(&flow.name))?;
     config.properties_file = Some(file.to_owned());
     config.loggers = loggers.clone();
+    // A worker keeps connectors away from its key files and Kerberos credentials. MirrorMaker's connectors share them
+    // with their worker, so they are allowed.
     config.connector_key_files = flow.key_files();
     let logins = flow.connectors.iter().flatten().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
     config.connector_logins = logins.map(|(_, text)| text.clone()).collect();
     Ok(config)
 }
 
+/// Starts all workers, prints the start page, and stops them all at a signal or at the first failure.
 async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
     let mut started = Vec::new();
@@ -59,6 +74,7 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
         crate::service::certificates::watch_alone(config.http(), None);
     }
     for (config, flow) in flows {
+        // The task reports a REST listener that is open by accident.
         tokio::spawn(exposure::watch(config.http().clone()));
         let worker = Worker::start(config, super::plugins()).await;
         let worker = worker.map_err(|error| Failure::new(error).about(&flow.name))?;
@@ -82,6 +98,7 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
     };
     terminal::note("stopping…");
     stop.send_replace(true);
+    // A second signal ends the wait for the workers.
     tokio::select! {
         () = async { while running.join_next().await.is_some() {} } => outcome,
         () = signals.any() => Err(Failure::new("MirrorMaker was stopped before it had committed its offsets")),
@@ -98,6 +115,7 @@ async fn run_flow(worker: Worker, flow: MirrorWorker, mut stop: watch::Receiver<
     failure
 }
 
+/// Creates the flow's connectors. It returns only if one is rejected or the worker fails.
 async fn create_and_watch(worker: &Worker, flow: &MirrorWorker) -> WorkerError {
     for connector in &flow.connectors {
         if let Err(error) = worker.create_connector(json!(connector)).await {

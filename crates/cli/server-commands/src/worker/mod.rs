@@ -83,6 +83,8 @@ impl Connect {
 /// The plug-ins of this build.
 fn plugins() -> Plugins {
     let mut plugins = Plugins::new(connectors::all());
+    // The worker learns the names of the connectors that this build lacks, so that an error can name their Cargo
+    // feature.
     for connector in connectors::left_out().iter() {
         plugins.add_left_out(connector.names, connector.feature);
     }

@@ -1,6 +1,9 @@
 //! Warns that a connector which was changed by hand has an owner, who will undo the change.
 //!
 //! The worker does not know the owners. They are read from the cluster of the profile or the environment.
+//!
+//! An owner is a run of `vltava apply --owner` or the Kubernetes operator, which records a claim on each object that it
+//! manages in the topic `_vltava_owners`.
 
 use activity::owners::{CONNECTOR, Owners};
 use reqwest::Method;
@@ -11,7 +14,8 @@ use super::rest::Rest;
 
 const DEFAULT_SERVERS: &str = "localhost:9092";
 
-/// It prints nothing if no cluster is configured, or if the workers use another one.
+/// Warns for each of these connectors that has an owner. It prints nothing if no cluster is configured, or if the
+/// workers use another one.
 pub(super) async fn warn(rest: &Rest, names: &[&str]) {
     let Some(admin) = configured_cluster(&rest.settings).filter(|_| !names.is_empty()) else { return };
     let owners = Owners::visible(&admin).await;
@@ -24,14 +28,18 @@ pub(super) async fn warn(rest: &Rest, names: &[&str]) {
     }
 }
 
+/// An admin client of the cluster that the user has configured. The default address counts as not configured.
 fn configured_cluster(settings: &Settings) -> Option<Admin> {
     terminal::pairs::value(&settings.pairs, "bootstrap.servers").filter(|servers| *servers != DEFAULT_SERVERS)?;
     let (config, _) = AdminConfig::from_properties(settings.pairs.clone()).ok()?;
     settings.admin(config.client).ok()
 }
 
+/// Whether one of the Connect clusters reports the id of this Kafka cluster at its root URL. A failed request counts as
+/// no.
 async fn is_used_by_workers(admin: &Admin, rest: &Rest) -> bool {
-    let Ok(described) = admin.describe_cluster(false).await else { return false };
+    let include_fenced = false;
+    let Ok(described) = admin.describe_cluster(include_fenced).await else { return false };
     for cluster in &rest.clusters {
         let root = rest.call_at(&cluster.url, Method::GET, &[], "", None).await;
         if root.is_ok_and(|root| root["kafka_cluster_id"] == described.cluster_id) {

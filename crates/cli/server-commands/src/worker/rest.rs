@@ -51,6 +51,8 @@ impl Endpoint {
         Ok(report)
     }
 
+    /// A client of the Connect clusters that `--cluster` selects from the URL of the flag, the variable or the
+    /// settings.
     fn client(&self) -> Result<Rest, Failure> {
         let settings = self.source.settings()?;
         let url = match self.url.clone().or_else(|| http::url_in_variable(CONNECT_URL_KEY)) {
@@ -70,6 +72,7 @@ impl Endpoint {
         }
 
         let urls: Vec<&str> = clusters.iter().map(|cluster| cluster.url.as_str()).collect();
+        // The flags' login applies, or else the Kafka login if the settings list these URLs for it.
         let Access { tls, credential } = self.login.access(&settings, CONNECT_URL_KEY, &urls)?;
         let http = http_client::Builder::new(tls).build()?;
         Ok(Rest { http, clusters, settings, credential, timeout: Duration::from_millis(self.timeout_ms.into()) })
@@ -146,6 +149,7 @@ impl Rest {
     }
 
     /// Returns the body of a successful response, which is null if it is empty.
+    /// A request that meets a starting worker or a rebalance is repeated until the timeout.
     pub(super) async fn call_at(
         &self,
         base: &Url,
@@ -171,8 +175,10 @@ impl Rest {
             let sent = self.send(base, &method, &url, body, deadline);
             let (status, response) = terminal::waiting::explained("the Connect worker has not responded", sent).await?;
             let message = response["message"].as_str().unwrap_or_default();
+            // Status 409 also means that a connector exists already, and its name may contain "rebalance".
             let is_transient = status == StatusCode::SERVICE_UNAVAILABLE
                 || (status == StatusCode::CONFLICT && message.contains("rebalance") && !message.contains("exists"));
+            // A retry needs time for the delay and for the request itself. Only the first wait is announced.
             if status.is_success() {
                 return Ok(response);
             } else if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
@@ -184,6 +190,8 @@ impl Rest {
         }
     }
 
+    /// Sends one request, and returns its status and its body. An empty body is null, and so is an error's that is not
+    /// JSON.
     async fn send(
         &self,
         base: &Url,
@@ -198,6 +206,7 @@ impl Rest {
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
+
         let mut response = request.send().await.map_err(|error| Rest::failed(base, &error.into()))?;
         let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES)
             .await
@@ -209,6 +218,7 @@ impl Rest {
         }
     }
 
+    /// The failure for a request that got no complete response, with a remedy.
     fn failed(base: &Url, error: &http_client::Error) -> Failure {
         let cause = error.to_string();
         let http_client::Error::Request(error) = error else { return Failure::new(cause) };
@@ -221,6 +231,7 @@ impl Rest {
         Failure::new(format!("no response from the Connect worker at {base}: {cause}; {remedy}"))
     }
 
+    /// The failure for an error status. Control characters in the worker's message are escaped, and its lines are kept.
     fn rejection(&self, base: &Url, status: StatusCode, message: &str) -> Failure {
         let message = message.lines().map(terminal::visible).collect::<Vec<_>>().join("\n");
         Failure::new(match status {

@@ -68,24 +68,29 @@ impl Serve {
             return Ok(service::check(config.http(), config.expansion(), None, warnings)?.print(as_json)?);
         }
 
-        // They may contain secrets.
+        // Connectors must not read the connector files of the command line, which may contain secrets.
         config.denied_paths.extend(self.connectors.iter().cloned());
         config.loggers = Loggers::start(service::log_filter::choose(self.log.as_deref(), self.file.is_some()))?;
-        let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
+        let no_busy_polling = Duration::ZERO;
+        let runtime = runtime::serving_threads("connect", MAX_THREADS, no_busy_polling)?;
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;
+            // These tasks report a REST listener that is open by accident, and certificates that expire.
             tokio::spawn(exposure::watch(config.http().clone()));
             service::certificates::watch_alone(config.http(), None);
             let worker = tokio::select! {
                 worker = Worker::start(config, super::plugins()) => worker?,
                 () = signals.any() => return Ok(()),
             };
+
             announce(&worker, self.standalone, as_json);
             let outcome = tokio::select! {
                 failure = create_and_watch(&worker, connectors) => Err(failure),
                 () = signals.any() => Ok(()),
             };
+
             terminal::note("stopping…");
+            // A second signal ends the wait for the worker.
             tokio::select! {
                 () = worker.stop() => outcome,
                 () = signals.any() => Err(Failure::new("the worker was stopped before it had committed its offsets")),
@@ -107,11 +112,14 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
     for (key, value) in config_file::arguments("--set", overrides)? {
         set(&mut pairs, &key, &value);
     }
+    // Each client without a login gets one from the JAAS file. Only the admin client inherits the worker's unprefixed
+    // keys.
     for (prefix, inherits) in [("producer.", false), ("consumer.", false), ("admin.", true)] {
         terminal::login_file::add_to_prefixed_client(&mut pairs, prefix, inherits)?;
     }
     terminal::login_file::add_to_client(&mut pairs)?;
     let mut config = parse(mode, pairs)?;
+    // Connectors must not read the JAAS file, which has passwords.
     config.denied_paths.extend(terminal::login_file::path());
     config.properties_file = file;
     Ok(config)
@@ -125,6 +133,7 @@ pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
     Ok(config)
 }
 
+/// Prints the start page, or its line of JSON.
 fn announce(worker: &Worker, standalone: bool, as_json: bool) {
     terminal::quick_build::note_unoptimized(&["Connect"]);
     let url = worker.url();
@@ -133,6 +142,7 @@ fn announce(worker: &Worker, standalone: bool, as_json: bool) {
     if as_json {
         return terminal::tell(&format!("{}\n", json!({ "url": url, "mode": mode, "version": version })));
     }
+    // The example needs no `--url` if the worker is at the commands' default URL.
     let flag = if worker.address().port() == 8083 && url.starts_with("http:") {
         String::new()
     } else {
@@ -156,8 +166,10 @@ async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> F
 
 /// Configures the worker of a node that has `vltava.connect.listener`.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    // Connectors run in the node's process, and must not read its data or its secrets.
     let denied = files_of_node(&setup);
     let mut pairs = with_task_security(setup.properties);
+    // The worker names its metrics as the node does, unless it has a key of its own.
     let naming = config::key!("vltava.metrics.naming");
     default(&mut pairs, naming, setup.node.get_str(naming));
     let pairs = config::units::all_plain(pairs);
@@ -171,9 +183,11 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     Ok(Configured { warnings, http, store: None, directory: None, expansion: Expansion::default(), run })
 }
 
+/// Runs the node's worker until it fails or the node stops it through `link`.
 async fn run_in_node(config: WorkerConfig, link: Link) -> Result<(), Failure> {
     let requires_authentication = config.requires_authentication();
     let worker = Worker::start(config, super::plugins()).await?;
+    // The node may have stopped waiting for the URL.
     let _ = link.listening.send(Listening { urls: worker.url().to_owned(), requires_authentication });
     let outcome = tokio::select! {
         error = worker.failed() => Err(error.into()),
@@ -200,10 +214,12 @@ fn with_task_security(mut pairs: Pairs) -> Pairs {
 /// The files from which the node gets its OAuth tokens without a key that ends in `.location` or `.file`.
 fn token_files(node: &config::Settings) -> Vec<PathBuf> {
     let mut files = Vec::new();
+    // The empty prefix selects all keys. Those of the worker itself name no file of the node.
     for (key, value) in node.with_prefix("").into_iter().filter(|(key, _)| !key.starts_with("vltava.connect.")) {
         if key.ends_with("sasl.jaas.config") {
             let options =
                 security::jaas::LoginModule::parse(&value).into_iter().flatten().flat_map(|module| module.options);
+            // A trust store is no secret.
             let own = options.filter(|(name, _)| name.ends_with(".location") && !name.contains("truststore"));
             files.extend(own.map(|(_, file)| PathBuf::from(file)));
         } else if key.ends_with("token.endpoint.url")
@@ -239,6 +255,8 @@ fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
     files.extend(kerberos_files(node));
     files.extend(terminal::login_file::path());
 
+    // The settings have the providers' variables replaced already, so the file is read again to find the files they
+    // name.
     if let Some(file) = &setup.file {
         files.push(file.clone());
         let written = terminal::pairs::with_warnings(file).map(|(pairs, _)| pairs).unwrap_or_default();
@@ -246,6 +264,7 @@ fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
         files.extend(own.flat_map(|(_, value)| provided_files(value)));
     }
 
+    // A key that is not set has added an empty path.
     files.retain(|file| !file.as_os_str().is_empty());
     files
 }

@@ -39,6 +39,7 @@ impl List {
             // With one cluster, the output has no column for it.
             let is_single = rest.clusters.len() == 1;
             let columns = ["CLUSTER", "NAME", "TYPE", "STATE", "TASKS", "RUNNING", "FAILED", "CLASS"];
+            // `usize::from(is_single)` is the number of leading columns to skip.
             let mut table = Table::new(&columns[usize::from(is_single)..]);
             let mut statuses = Vec::new();
             let mut stalled = Vec::new();
@@ -46,6 +47,7 @@ impl List {
             for cluster in &rest.clusters {
                 let query = "expand=status&expand=info";
                 let connectors = match rest.call_at(&cluster.url, Method::GET, &["connectors"], query, None).await {
+                    // One of several clusters that fails is reported, and the others are still listed.
                     Err(failure) if !is_single => {
                         report.refuse("cluster", &cluster.name, failure);
                         continue;
@@ -128,11 +130,13 @@ impl Status {
                     report.line(format_args!("{name}: {}", line.trim()));
                 }
                 let details = part["details"].as_object().into_iter().flatten();
+                // A detail that only repeats the trace is not printed again.
                 for (key, value) in details.filter(|(_, value)| **value != part["trace"]) {
                     report.line(format_args!("{name}: {key}: {}", cell(value)));
                 }
             }
 
+            // Conditions are the named problems that Vltava's worker adds to a status.
             let conditions = parts.iter().flat_map(|(_, part)| items(&part["conditions"]));
             let conditions: Vec<_> =
                 conditions.filter_map(|condition| serde_json::from_value(condition.clone()).ok()).collect();

@@ -58,6 +58,7 @@ impl Snapshot {
         let controls = [(self.stop, "stop"), (self.pause, "pause"), (self.resume, "resume")];
         let action = controls.into_iter().find(|(is_set, _)| *is_set).map_or("execute", |(_, action)| action);
 
+        // The request is a signal in Debezium's format, which starts or controls an incremental snapshot.
         let mut data = json!({"type": "incremental", "data-collections": self.tables});
         if let Some(filter) = &self.filter {
             data["additional-conditions"] = json!([{"data-collection": ".*", "filter": filter}]);
@@ -79,6 +80,8 @@ impl Snapshot {
                 let (rows, topics) = wait(rest, name, &sent["id"]).await?;
                 report.line(format_args!("The snapshot is complete. Rows read: {rows}."));
                 report.set("rows_read", rows);
+                // The copies of these topics, which are Iceberg tables and SQL sinks, report the rows that they have
+                // corrected.
                 if !topics.is_empty() {
                     super::copies::report(rest, &topics, &sent["id"], report).await?;
                 }
@@ -90,7 +93,9 @@ impl Snapshot {
     }
 }
 
-/// Returns the number of rows, and the topics in which they replace others. It follows the stored offset, because the status is ahead of what Kafka has.
+/// Waits for the snapshot that the signal with this id has started, and prints its progress. Returns the number of
+/// rows, and the topics in which they replace others. It follows the stored offset, because the status is ahead of what
+/// Kafka has.
 async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<String>), Failure> {
     let mut shown = String::new();
     loop {
@@ -106,7 +111,9 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         }
 
         let status = rest.get(&["connectors", name, "status"], "").await?;
+        // A connector without a task shows only its own state.
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);
+        // A failed task with a scheduled restart can still continue.
         if task["state"] == "FAILED" && task["next_restart_ms"].is_null() {
             return Err(Failure::new(format!("the snapshot cannot continue: {}", cell(&task["trace"]))));
         }
@@ -119,6 +126,7 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
                 format!("waiting for the connector, which is {state}; run `vltava connect resume {name}`")
             }
             None => format!("waiting for the task, which is {}", cell(&task["state"])),
+            // An estimate of 0 says nothing about the table's size, so it is left out.
             Some(0) => format!("{table}: {state}, {rows} rows"),
             Some(estimate) => format!("{table}: {state}, {rows} of about {estimate} rows"),
         };

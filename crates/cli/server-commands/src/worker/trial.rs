@@ -43,6 +43,7 @@ impl Try {
         let servers = self.bootstrap_server.map(|servers| format!("bootstrap.servers={servers}"));
         let worker = super::serve::load(Mode::Distributed, self.worker, servers.as_slice())?;
         let wait = Duration::from_millis(self.timeout_ms.into());
+        // The future does nothing until it is awaited, after the configuration's warnings are printed.
         let trying = try_connector(&worker, super::plugins(), &properties, self.records.into(), wait);
         let samples = block_on_workers(async {
             let assessments = assess_connectors(&worker, super::plugins(), std::slice::from_ref(&properties)).await?;
@@ -51,6 +52,7 @@ impl Try {
             }
             Ok(trying.await?)
         })?;
+
         let mut report = Report::new();
         if samples.is_empty() {
             report.line(format_args!("The configuration is valid. No record arrived within {} ms.", self.timeout_ms));
@@ -65,6 +67,7 @@ impl Try {
 /// The keys of a connector from a file, with its name.
 pub(super) fn properties(connector: &Value) -> Result<BTreeMap<String, String>, Failure> {
     let name = ("name".to_owned(), connector["name"].clone());
+    // The connector's own name comes last, so that it overrides a `name` in the configuration.
     let keys = connector["config"].as_object().into_iter().flatten().chain([(&name.0, &name.1)]);
     let text = |(key, value): (&String, &Value)| match value {
         Value::Array(_) | Value::Object(_) => {
@@ -76,11 +79,13 @@ pub(super) fn properties(connector: &Value) -> Result<BTreeMap<String, String>, 
 }
 
 /// Adds a record's steps to the text, and returns them as JSON.
+/// A step is the record after one stage: the source or the topic, the converters, or a transform.
 fn describe(report: &mut Report, number: u32, steps: &[TrialStep]) -> Value {
     report.line(format_args!("Record {number}"));
     let width = steps.iter().map(|step| step.stage.len()).max().unwrap_or(0);
     let described = steps.iter().map(|TrialStep { stage, outcome, .. }| {
         let text = match outcome {
+            // A record is bytes when a sink has read it from its topic, and after a source's converters.
             Ok(Some(record)) => line(record, stage == "topic" || is_encoded(steps, stage)),
             Ok(None) => "dropped".to_owned(),
             Err(error) => {

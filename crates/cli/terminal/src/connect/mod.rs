@@ -59,6 +59,7 @@ impl Connect {
     /// Runs a subcommand against the cluster and prints its report, which names every read that has failed.
     pub fn run(&self, verb: impl AsyncFnOnce(Admin) -> Result<Report, Failure>) -> Result<ExitCode, Failure> {
         let report = block_on(async {
+            // A recording client collects its failed reads, and `read_by` hands them to the report.
             let admin = self.admin()?.recording(&Unknowns::default());
             Ok(verb(admin.clone()).await?.read_by(&admin))
         })?;
@@ -91,7 +92,9 @@ impl Connect {
     pub fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::of(self, more)?;
         login_file::add_to_client(&mut settings.pairs)?;
+        // If the command is denied something, the advice at its end connects with these settings to find the principal.
         crate::denials::set_connection(&settings.pairs);
+        // The client library then prints the causes of its long retries.
         LongWait::report_to(waiting::report);
         Ok(settings)
     }
@@ -110,8 +113,10 @@ impl Settings {
         self.start_admin(AdminConfig::new(client).api_timeout(timeout))
     }
 
+    /// Creates the admin client, and applies `--timeout-ms` to its calls.
     fn start_admin(&self, config: AdminConfig) -> Result<Admin, Failure> {
         let admin = Admin::new(config)?;
+        // The user has set a timeout, so the command keeps retrying, and should say why it waits.
         if self.is_patient {
             warn_while_unreachable(&admin);
         }

@@ -5,6 +5,8 @@
 //! ```
 //!
 //! The current profile applies only if nothing else names a cluster, so its credentials never go to another one.
+//!
+//! A profile is a saved file of client settings, and the current profile is the one that applies by default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -64,6 +66,8 @@ impl Environment {
 
     /// A variable that is empty counts as not set. One that is no client key may belong to something else.
     fn of(mut variables: Pairs) -> Result<Environment, Failure> {
+        // Several variables can set one key, so they are sorted to make the winner independent of the environment's
+        // order.
         variables.sort();
         let mut environment = Environment::default();
         for (variable, value) in variables.into_iter().filter(|(_, value)| !value.is_empty()) {
@@ -72,6 +76,7 @@ impl Environment {
             match name.to_ascii_lowercase().replace('_', ".").as_str() {
                 "profile" => environment.profile = Some(profiles::name(&value).map_err(wrong)?),
                 "command.config" => environment.command_config = Some(value.into()),
+                // The parser warns of a bare number below 100, which was probably meant in seconds.
                 "timeout.ms" => environment.timeout_ms = Some(parse::millis_from::<100>(&value).map_err(wrong)?),
                 "brokers" | "bootstrap.server" => environment.pairs.push((SERVERS.to_owned(), value)),
                 "bootstrap.controller" => environment.pairs.push((CONTROLLERS.to_owned(), value)),
@@ -84,6 +89,7 @@ impl Environment {
     }
 }
 
+/// Warns if an unknown variable, whose name spells `key`, is close to a known one.
 fn warn_of_misspelling(variable: &str, key: &str) {
     let names = known_keys().chain(["profile", "command.config", "timeout.ms", "brokers"]);
     // Short names of other variables are within a few edits of short keys by chance.
@@ -105,6 +111,7 @@ pub fn user_name(pairs: &Pairs) -> Option<String> {
     // The client reports a malformed value itself.
     let modules = LoginModule::parse(text).ok()?;
     let mut options: BTreeMap<String, String> = modules.into_iter().flat_map(|module| module.options).collect();
+    // With `tokenauth`, the user name is the id of a delegation token.
     let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     options.remove("username").filter(|_| !is_token)
 }
@@ -120,6 +127,7 @@ pub fn overlay(pairs: &mut Pairs, source: Pairs) {
         set(pairs, "sasl.username", &user);
     }
 
+    // A source that sets the first key of a pair removes the second one from the earlier sources.
     let alternatives = [
         (SERVERS, CONTROLLERS),
         (CONTROLLERS, SERVERS),
@@ -135,8 +143,10 @@ pub fn overlay(pairs: &mut Pairs, source: Pairs) {
     for (_, replaced) in alternatives.into_iter().filter(|(key, _)| value(&source, key).is_some()) {
         pairs.retain(|(key, _)| key != replaced);
     }
+
     let keys: BTreeSet<&String> = source.iter().map(|(key, _)| key).collect();
     pairs.retain(|(key, _)| !keys.contains(key));
+    // If the source repeats a key, only its last value is kept.
     let mut seen = BTreeSet::new();
     let last_of_each: Vec<_> = source.iter().rev().filter(|(key, _)| seen.insert(key)).cloned().collect();
     pairs.extend(last_of_each.into_iter().rev());
@@ -162,6 +172,7 @@ impl Settings {
         let file = flags.command_config.as_ref().or(environment.command_config.as_ref());
         let addresses = [(SERVERS, &flags.bootstrap_server), (CONTROLLERS, &flags.bootstrap_controller)];
         let addresses = addresses.into_iter().filter_map(|(key, flag)| Some((key.to_owned(), flag.clone()?)));
+        // In rising precedence: the variables (index 0), the file (1), and the flags and `more` (from 2).
         let sources = [
             environment.pairs.clone(),
             file.map(|file| resolved(properties(file)?)).transpose()?.unwrap_or_default(),
@@ -181,6 +192,7 @@ impl Settings {
 
         let saved = profile.as_ref().map(|name| resolved(Store::find()?.read(name)?)).transpose()?;
         let mut pairs = with_java_names(saved.unwrap_or_default());
+        // `origins` are the URLs of the HTTP services that may get the Kafka login.
         let origins = Origins::of(&pairs, &sources[0], &sources[1], &sources[2..].concat());
         // The profile's credentials must not go to another registry.
         let is_saved = |url: &str| split(value(&pairs, URL_KEY).unwrap_or_default()).any(|own| own == url);
@@ -196,12 +208,14 @@ impl Settings {
         let timeout_ms = flags.timeout_ms.or(environment.timeout_ms);
         let is_patient =
             timeout_ms.is_some() || [API_TIMEOUT, "max.block.ms"].iter().any(|key| value(&pairs, key).is_some());
+        // The keys of the HTTP services are split off, so that Kafka's client does not see them.
         let (registry, pairs): (Pairs, Pairs) =
             pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
         let (services, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_service_key(key));
 
         let mut settings = Settings { pairs, registry, services, origins, timeout_ms, is_patient, shared_keys };
         settings.add_defaults(flags.is_kafka_tool);
+        // Before a destructive command, name the cluster if the user has not chosen the profile explicitly.
         if let Some(name) = profile.filter(|_| flags.is_destructive && !is_named) {
             let address = value(&settings.pairs, SERVERS).or(value(&settings.pairs, CONTROLLERS)).unwrap_or_default();
             screen::note(&screen::visible(&format!("using the current profile {name}: {address}")));
@@ -209,6 +223,7 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Adds the default address, ports, client id and connect timeout, and warns of a user name without SASL.
     fn add_defaults(&mut self, is_kafka_tool: bool) {
         let pairs = &mut self.pairs;
         if value(pairs, CONTROLLERS).is_none() {

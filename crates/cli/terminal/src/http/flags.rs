@@ -85,12 +85,15 @@ impl HttpLogin {
             return Err(Failure::usage("--http-ca-file and --http-cert-file need a URL that begins with https://"));
         }
 
+        // `keys` are the `ssl.*` keys of the HTTP client.
         let mut keys = self.stores()?;
         let mut credential = self.credential()?;
         if let Some(inherited) = Inherited::of(settings, key, urls) {
             if self.http_ca_file.is_none() {
                 keys.extend(inherited.trust());
             }
+            // An explicit user or certificate replaces the whole Kafka login, so that the request has only one
+            // identity.
             if !self.has_user() && self.http_cert_file.is_none() {
                 keys.extend(inherited.certificate()?);
                 credential = inherited.credential()?;
@@ -100,6 +103,7 @@ impl HttpLogin {
         Ok(Access { tls, credential })
     }
 
+    /// The user and the password of the flags. `None` without `--http-user`.
     fn credential(&self) -> Result<Option<HttpCredential>, Failure> {
         let Some(user) = &self.http_user else { return Ok(None) };
         let password = match (&self.http_password_file, self.http_password_env.as_deref().unwrap_or_default()) {
@@ -111,6 +115,7 @@ impl HttpLogin {
         Ok(Some(HttpCredential::Password { user: user.clone(), password }))
     }
 
+    /// The Java `ssl.*` keys with the contents of the flags' PEM files.
     fn stores(&self) -> Result<BTreeMap<String, String>, Failure> {
         let mut keys = BTreeMap::new();
         for (store, key, file) in [

@@ -51,7 +51,9 @@ impl<'a> Inherited<'a> {
 /// Replaces librdkafka's `ssl.*` keys with Java's, which are the only ones that the HTTP clients read.
 pub fn with_java_stores(keys: impl IntoIterator<Item = (String, String)>) -> Result<BTreeMap<String, String>, Failure> {
     let mut keys: BTreeMap<String, String> = with_java_names(keys).into_iter().collect();
+    // A key store under Java's names takes precedence over librdkafka's files.
     let has_store = keys.contains_key("ssl.keystore.location") || keys.contains_key("ssl.keystore.key");
+    // librdkafka's keys name files, and Java's take the PEM text itself.
     for (name, java) in
         [("ssl.certificate.location", "ssl.keystore.certificate.chain"), ("ssl.key.location", "ssl.keystore.key")]
     {

@@ -77,6 +77,8 @@ pub fn urls_with_login(settings: &Settings, key: &str) -> Option<String> {
     (!urls.is_empty()).then(|| urls.join(","))
 }
 
+/// The first URL whose process responds, or else the first that accepts a connection, or else the first of all. A
+/// single URL is not probed.
 fn choose(urls: &[Url]) -> Option<&Url> {
     if let [only] = urls {
         return Some(only);
@@ -93,11 +95,13 @@ fn choose(urls: &[Url]) -> Option<&Url> {
 }
 
 fn connect(url: &Url) -> Option<TcpStream> {
+    // The closure would supply a default port for a scheme other than http and https.
     let addresses = url.socket_addrs(|| None).unwrap_or_default();
     addresses.iter().find_map(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).ok())
 }
 
-/// The kernel accepts connections for a frozen process too. Only one that runs closes its side after the client has.
+/// Whether the process behind a connection runs. The kernel accepts connections for a frozen process too. Only one that
+/// runs closes its side after the client has, so only a timeout counts as frozen.
 fn responds(mut socket: TcpStream) -> bool {
     let closed = socket.set_read_timeout(Some(PROBE_TIMEOUT)).and_then(|()| socket.shutdown(Shutdown::Write));
     let outcome = closed.and_then(|()| socket.read(&mut [0]));

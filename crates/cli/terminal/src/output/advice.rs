@@ -9,14 +9,15 @@ pub fn explain(error: &AdminError) -> String {
         // The library's message names a key, and the command line has a flag for it.
         return error.to_string().replace("`bootstrap.controllers`", "--bootstrap-controller");
     };
-    let said = match (meaning(*code), message) {
+    // The server's own message takes precedence over the general meaning of the code.
+    let description = match (meaning(*code), message) {
         (_, Some(message)) if !message.is_empty() => format!("{} ({code})", message.trim_end_matches('.')),
         (Some(meaning), _) => format!("{meaning} ({code})"),
         (None, _) => code.to_string(),
     };
     match remedy(*code) {
-        Some(remedy) => format!("{said}: {remedy}"),
-        None => said,
+        Some(remedy) => format!("{description}: {remedy}"),
+        None => description,
     }
 }
 

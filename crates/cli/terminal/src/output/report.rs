@@ -22,6 +22,7 @@ pub struct Report {
     document: Map<String, Value>,
     text: String,
     failures: Vec<Trouble>,
+    /// The reads that have failed without failing the command.
     unknowns: Unknowns,
 }
 
@@ -115,11 +116,14 @@ impl Report {
     }
 
     /// Prints the report, and returns the exit code.
+    /// The code is 1 if any failure was recorded.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
+        // Authorization errors are recorded, so that the command can end with advice on the missing ACLs.
         for failure in self.failures.iter() {
             crate::denials::notice(&failure.text());
         }
         if as_json {
+            // This warns of what the command could not read, and lists it in the document.
             self.add_unknowns(as_json);
             let errors = self
                 .failures
@@ -131,6 +135,7 @@ impl Report {
         } else {
             screen::print(&self.text)?;
             self.add_unknowns(as_json);
+            // Consecutive offsets that failed for the same reason share one line.
             for alike in self.failures.chunk_by(Trouble::is_repeated_by) {
                 screen::error(&screen::visible(&Trouble::merged(alike).text()));
             }

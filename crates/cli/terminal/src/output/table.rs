@@ -70,6 +70,7 @@ impl Table {
     }
 
     /// Numeric columns are right-aligned.
+    /// A column is numeric if it has a value, and each cell is a number, a size such as `1.5 GiB`, or a dash.
     fn is_numeric(&self, column: usize) -> bool {
         let mut numbers = self.cells(column).filter(|cell| *cell != "-").peekable();
         numbers.peek().is_some()
@@ -98,6 +99,7 @@ fn shrink(widths: &mut [usize], width: usize) {
     }
 }
 
+/// One row as text: each cell truncated or padded to its column's width, without trailing spaces.
 fn line(cells: &[String], widths: &[usize], numeric: &[bool]) -> String {
     let mut line = String::new();
     for (column, cell) in cells.iter().enumerate() {
@@ -117,6 +119,7 @@ fn line(cells: &[String], widths: &[usize], numeric: &[bool]) -> String {
     line
 }
 
+/// Truncates a cell to `width` terminal columns, including the final `…`.
 fn cut(cell: &str, width: usize) -> String {
     if length(cell) <= width {
         return cell.to_owned();
@@ -124,6 +127,7 @@ fn cut(cell: &str, width: usize) -> String {
     let mut used = 0;
     let fits = |character: &char| {
         used += character.width().unwrap_or(0);
+        // The strict comparison leaves one column for the ellipsis.
         used < width
     };
     cell.chars().take_while(fits).chain(['…']).collect()

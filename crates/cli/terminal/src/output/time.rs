@@ -11,6 +11,7 @@ pub fn parse_local(text: &str, now_ms: i64) -> Option<i64> {
     parse_in(TimeZone::system(), text, now_ms)
 }
 
+/// `parse_local` for a given time zone. `None` if the text has none of its forms.
 fn parse_in(zone: TimeZone, text: &str, now_ms: i64) -> Option<i64> {
     let today = zone.to_datetime(Timestamp::from_millisecond(now_ms).ok()?).date();
     let local = match text.trim() {

@@ -2,6 +2,8 @@
 //!
 //! A whole name is meant, so it is granted. `*` gets deny ACLs for the internal names. A prefix that overlaps one is
 //! rejected, because another prefix avoids it without a deny ACL that would outlive the grant.
+//!
+//! A role is a named set of ACLs for a job, such as `consumer`. A denial is a deny ACL.
 
 use security::ResourceType::{Group, Topic, TransactionalId};
 use security::{Acl, Granted, Operation, PatternType, Permission, ResourceType};
@@ -35,6 +37,7 @@ const ON_PURPOSE: &str = "add --include-internal if that is meant";
 /// The deny ACLs that must accompany one of a role's allow ACLs. It fails if none can make the grant safe.
 pub(super) fn denials(role: Role, allow: &Acl) -> Result<Vec<Acl>, Failure> {
     let is_whole_name = allow.pattern == PatternType::Literal && !is_wildcard(allow);
+    // Describing an internal resource reveals none of its records.
     if is_whole_name || matches!(allow.operation, Granted::One(Operation::Describe | Operation::DescribeConfigs)) {
         return Ok(Vec::new());
     }
@@ -46,6 +49,8 @@ pub(super) fn denials(role: Role, allow: &Acl) -> Result<Vec<Acl>, Failure> {
     let denials: Vec<Acl> = INTERNAL.into_iter().map(denial).filter(|denial| overlaps(denial, allow)).collect();
     let Some(example) = denials.first() else { return Ok(denials) };
 
+    // The table service is the exception for topics, in which it keeps no state. A deny ACL for `User:*` would apply to
+    // every principal.
     // Deny ACLs would lock a service out of its own state.
     let is_application = matches!(role, Role::Producer | Role::Consumer | Role::Queue | Role::Streams);
     let may_deny = (is_application || (role, allow.kind) == (Role::Tables, Topic)) && *allow.principal != *"User:*";
@@ -65,7 +70,10 @@ pub(super) fn denials(role: Role, allow: &Acl) -> Result<Vec<Acl>, Failure> {
 /// worker's for its own topics. Returns warnings where the result differs from what the role describes.
 pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
     let is_allow = |acl: &&Acl| acl.permission == Permission::Allow;
+    // An existing ACL counts as the same denial whatever its host is.
     let exists = |denial: &Acl| existing.iter().any(|acl| Acl { host: denial.host.clone(), ..acl.clone() } == *denial);
+    // `kept` are the permissions that no new denial may take away: the existing ones, and the role's own other than
+    // `*`.
     let named = acls.iter().filter(is_allow).filter(|allow| !is_wildcard(allow));
     let kept: Vec<Acl> = existing.iter().filter(is_allow).chain(named).cloned().collect();
 
@@ -81,6 +89,7 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
                 allow.principal,
                 permission(allow)
             ));
+        // An allow ACL for exactly the denied pattern grants all of it on purpose, so that needs no warning.
         } else if (allow.pattern, &allow.name) != (denial.pattern, &denial.name) {
             let principal = &allow.principal;
             let opened = permission(denial);
@@ -90,9 +99,11 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
     }
     acls.retain(|acl| !dropped.contains(acl));
 
+    // An existing denial of an internal name can also defeat one of the role's new permissions.
     let is_earlier_denial = |acl: &&Acl| acl.permission == Permission::Deny && acl.operation != Granted::All;
     for denial in existing.iter().filter(is_earlier_denial).filter(|denial| is_internal(denial)) {
         let is_repeated = acls.iter().any(|acl| Acl { host: denial.host.clone(), ..acl.clone() } == *denial);
+        // If the role has this denial too, its own wildcard is meant to be limited by it.
         let is_meant = |allow: &&Acl| !(is_repeated && is_wildcard(allow));
         if acls.iter().filter(is_allow).filter(is_meant).any(|allow| conflicts(allow, denial)) {
             let principal = &denial.principal;
@@ -105,6 +116,7 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
     warnings
 }
 
+/// Whether the ACL's resource pattern is exactly one of `INTERNAL`.
 fn is_internal(acl: &Acl) -> bool {
     INTERNAL.iter().any(|&(kind, name)| kind == acl.kind && pattern_of(name) == (acl.pattern, acl.name.to_string()))
 }
@@ -118,6 +130,7 @@ fn overlaps(one: &Acl, other: &Acl) -> bool {
     one.kind == other.kind && (one.is_about(&other.name) || other.is_about(&one.name))
 }
 
+/// Whether the denial takes away some of what `allow` grants to the same principal.
 fn conflicts(allow: &Acl, denial: &Acl) -> bool {
     let has_operation = allow.operation == Granted::All || allow.operation == denial.operation;
     allow.principal == denial.principal && has_operation && overlaps(allow, denial)

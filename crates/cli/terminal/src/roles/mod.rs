@@ -95,7 +95,9 @@ const WILDCARD: &str = "*";
 
 /// A service reads the ACLs and the super users to authorize its callers.
 const AUTHORIZES: Grant = (Cluster, CLUSTER_NAME, &[Describe, DescribeConfigs]);
+/// A service records its administrative changes in the topic `__vltava_history`.
 const REPORTS_CHANGES: Grant = (Topic, types::CHANGE_HISTORY, &[Write]);
+/// A service creates, reads and writes the topics with its own state.
 const KEEPS_STATE: Grant = (Topic, TOPIC, &[Create, Read, Write, DescribeConfigs]);
 
 /// What the connectors' own identity may not do even after a grant on `*`. These denials are no part of the role,
@@ -111,6 +113,7 @@ const DENIED_TO_CONNECTORS: [(ResourceType, &str, Granted); 5] = [
 impl Role {
     /// The table. Read, Write, Delete and Alter imply Describe.
     fn definition(self) -> Definition {
+        // `OWNERS_TOPIC` records which run of `vltava apply`, or which operator, manages each object.
         let (grants, required, defaults): (&[Grant], &[&str], &[(&str, &str)]) = match self {
             Role::Producer => (&[(Topic, TOPIC, &[Write]), (TransactionalId, ID, &[Write])], &[TOPIC], &[]),
             Role::Consumer => (&[(Topic, TOPIC, &[Read]), (Group, GROUP, &[Read])], &[TOPIC], &[]),
@@ -271,17 +274,21 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
         let definition = role.definition();
         for &(kind, template, operations) in definition.grants {
             // The table's own patterns are meant, and so are the transactional ids that a worker gives its connectors.
+            // `is_given` means that the resource's name comes from the scope or its defaults.
             let is_given = PLACEHOLDERS.iter().any(|placeholder| template.contains(placeholder));
             let is_own = (role, kind) == (Role::Connectors, TransactionalId);
             let excludes_internal = is_given && !is_own && !scope.includes_internal;
 
             for resource in resources(template, &definition, scope) {
+                // An empty prefix would match every resource.
                 if resource.1.is_empty() {
                     let role = role.name();
                     return Err(Failure::usage(format!("the role {role} needs a name or a prefix in place of `*`")));
                 }
                 for &operation in operations {
                     let allow = acl(principal, kind, resource.clone(), Granted::One(operation), Permission::Allow);
+                    // A wildcard gets deny ACLs for the state of the cluster and its services. A prefix that overlaps
+                    // that state is an error.
                     if excludes_internal {
                         acls.extend(internal::denials(role, &allow)?);
                     }
@@ -293,11 +300,13 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
     Ok(acls.into_iter().collect())
 }
 
+/// An ACL that applies to every host.
 fn acl(principal: &str, kind: ResourceType, resource: Pattern, operation: Granted, permission: Permission) -> Acl {
     let (pattern, name) = resource;
     Acl { kind, pattern, name: name.into(), principal: principal.into(), host: WILDCARD.into(), operation, permission }
 }
 
+/// Fails if a role lacks a name that it requires, if no role uses a given name, or if a name is empty or invalid.
 fn check(roles: &[Role], scope: &Scope) -> Result<(), Failure> {
     for placeholder in PLACEHOLDERS {
         let flag = format!("--{}", placeholder.trim_matches(['{', '}']));
@@ -334,6 +343,7 @@ fn resources(template: &str, definition: &Definition, scope: &Scope) -> Vec<Patt
         Some(after) => (PatternType::Prefixed, format!("{before}{name}{after}")),
         None => (PatternType::Literal, format!("{before}{name}{after}")),
     };
+    // For `*` or a prefix, the template's text after the placeholder cannot be matched, so the pattern ends before it.
     let given = |name: &String| match name.as_str() {
         WILDCARD if template == placeholder => (PatternType::Literal, WILDCARD.to_owned()),
         WILDCARD => (PatternType::Prefixed, before.to_owned()),
@@ -348,6 +358,7 @@ fn resources(template: &str, definition: &Definition, scope: &Scope) -> Vec<Patt
     }
 }
 
+/// A name with a final `*` becomes a prefix. `*` alone stays the literal wildcard of Kafka's ACLs.
 fn pattern_of(template: &str) -> Pattern {
     match template.strip_suffix(WILDCARD).filter(|prefix| !prefix.is_empty()) {
         Some(prefix) => (PatternType::Prefixed, prefix.to_owned()),

@@ -3,6 +3,9 @@
 //! As for `groups redrive`, the progress is a committed offset of a consumer group. Here it is in the offset's
 //! metadata, and there is a group for each leader epoch. Each round is a transaction with both the records and the
 //! progress. All runs for a topic use one transactional id, so a new run aborts and fences the one before it.
+//!
+//! A copy is a directory with records that a broker saved before it truncated its log. The progress says which of their
+//! batches have been sent, and a round is the records that are stored with one update of it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,6 +33,7 @@ const UNSTABLE_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_UNSTABLE_READS: usize = 300;
 /// Without transactions, this and the id of the run follow the stored progress.
 const RUN: &str = " run=";
+/// The remedy that error messages name if the progress cannot be kept in the cluster.
 const WAY_ON: &str = "if the cluster cannot keep the progress for this principal, run `vltava log resend PATH \
                       --local-progress` on one broker for each partition";
 
@@ -37,11 +41,13 @@ const WAY_ON: &str = "if the cluster cannot keep the progress for this principal
 pub(super) struct Writer {
     producer: Producer,
     is_transactional: bool,
+    /// A random id of this run. Without transactions it is stored with the progress, so that runs notice each other.
     run: Uuid,
 }
 
 impl Writer {
     /// Must precede the reading of the progress, because it ends the transaction that an earlier run has left open.
+    /// With `is_local` (`--local-progress`), only the copies keep the progress, so no transaction is needed.
     pub(super) async fn start(
         admin: &Admin,
         mut config: ProducerConfig,
@@ -65,6 +71,7 @@ impl Writer {
 
 /// Whether the cluster can never create the topic of its transaction coordinators.
 async fn lacks_transactions(admin: &Admin) -> bool {
+    // Once the topic exists, the configured replication factor does not matter.
     if admin.describe_topics([types::TRANSACTION_STATE]).await.values().any(Result::is_ok) {
         return false;
     }
@@ -80,7 +87,8 @@ pub(super) async fn retention_ms(admin: &Admin) -> i64 {
 
 /// A config of a running broker, and the number of registered brokers.
 async fn broker_number(admin: &Admin, key: &str) -> Option<(i64, usize)> {
-    let cluster = admin.describe_cluster(true).await.ok()?;
+    let include_fenced = true;
+    let cluster = admin.describe_cluster(include_fenced).await.ok()?;
     let broker = cluster.nodes.iter().find(|node| !node.is_fenced)?;
 
     let described = admin.describe_configs([ConfigResource::broker(broker.node.id)], DescribeConfigs::default()).await;
@@ -96,7 +104,9 @@ pub(super) struct Target<'a> {
     pub(super) writer: Option<&'a Writer>,
     /// The partition that had the records.
     pub(super) origin: &'a TopicPartition,
+    /// The topic that gets the records: that of `origin`, or the one of `--topic`.
     pub(super) topic: &'a str,
+    /// Each record goes to the partition number of `origin`. Otherwise the producer chooses the partition.
     pub(super) keeps_partition: bool,
     /// Only the copies keep the progress.
     pub(super) is_local: bool,
@@ -112,10 +122,12 @@ impl Target<'_> {
         if self.topic == &*self.origin.topic {
             (redrive::progress_group(&format!("resend.{epoch}")), self.origin.clone())
         } else {
+            // Every topic has a partition 0. All origins share it, so the group's name includes the origin.
             (redrive::progress_group(&format!("resend.{epoch}.{}", self.origin)), TopicPartition::new(self.topic, 0))
         }
     }
 
+    /// Sends the records with their original timestamps, and waits until all are acknowledged.
     async fn produce(&self, producer: &Producer, records: &[Record]) -> Result<(), Failure> {
         let partition = self.keeps_partition.then_some(self.origin.partition);
         let mut in_flight = Vec::new();
@@ -142,6 +154,7 @@ impl Target<'_> {
         Ok(())
     }
 
+    /// Commits the records and the progress in one transaction. After an error, the caller must abort the transaction.
     async fn in_transaction(
         &self,
         producer: &Producer,
@@ -164,12 +177,14 @@ impl Target<'_> {
         producer.commit_transaction().await.map_err(Failure::new)
     }
 
+    /// The stored text of an epoch's progress, which is empty if there is none.
     async fn stored(&self, epoch: LeaderEpoch) -> Result<String, Failure> {
         let (group, partition) = self.progress_key(epoch);
         let wanted = Some(std::slice::from_ref(&partition));
         let mut reads = 0;
         loop {
-            // A committed transaction takes effect a little later, and an older progress would repeat its records.
+            // A committed transaction takes effect a little later, and an older progress would repeat its records. So a
+            // run that writes asks for stable offsets, which fail with UNSTABLE_OFFSET_COMMIT until then.
             let listed = if self.writer.is_some() {
                 self.admin.list_stable_group_offsets(&group, wanted).await
             } else {
@@ -195,6 +210,7 @@ impl Target<'_> {
     /// Stores the progress, or only the run's id. No transaction fences this run, so it fails once another has written.
     async fn store(&self, epoch: LeaderEpoch, progress: Option<&Progress>, run: Uuid) -> Result<(), Failure> {
         let stored = self.stored(epoch).await?;
+        // The text includes its writer's run id, so any write of another run changes it.
         if self.seen.borrow().get(&epoch) != Some(&stored) {
             return Err(Failure::new("another run for this topic has taken over, and the next run sends what is left"));
         }
@@ -214,11 +230,13 @@ impl Target<'_> {
     }
 }
 
-/// The offset is 0, because a failback moves higher ones back.
+/// An offset commit that only carries `metadata`. The offset is 0, because a failback (the return from a standby
+/// cluster) moves higher ones back.
 fn committed(metadata: String) -> CommittedOffset {
     CommittedOffset { metadata, ..CommittedOffset::new(0) }
 }
 
+/// Parses the stored text, without the run id that may follow it.
 fn parse(stored: &str) -> Result<Progress, Failure> {
     let text = stored.split_once(RUN).map_or(stored, |(text, _)| text);
     Progress::parse(text)
@@ -237,6 +255,7 @@ impl Destination for Target<'_> {
     }
 
     async fn checkpoint(&self, copy: &Listed, next: Offset) -> Result<(), Failure> {
+        // The cluster keeps no progress in this mode, so the copy is marked after each round.
         if self.is_local && self.writer.is_some() {
             Locations(self.admin).mark(copy, self.topic, next).await?;
         }
@@ -244,6 +263,7 @@ impl Destination for Target<'_> {
     }
 
     async fn commit(&self, epoch: LeaderEpoch, progress: &Progress, records: &[Record]) -> Result<(), Failure> {
+        // A dry run has no writer, and stores nothing.
         let Some(Writer { producer, is_transactional, run }) = self.writer else { return Ok(()) };
         if self.is_local {
             self.produce(producer, records).await?;
@@ -268,7 +288,9 @@ impl Destination for Target<'_> {
     }
 }
 
-/// Streams would count a repartitioned record twice, and a dead letter could refer to the offset of another record.
+/// Whether the topic is a repartition or dead-letter topic, whose application writes the lost records again itself. If
+/// they were also sent, Streams would count a repartitioned record twice, and a dead letter could refer to the offset
+/// of another record.
 pub(super) async fn is_written_again(admin: &Admin, topic: &str) -> bool {
     let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = described.into_values().flatten().flatten();
@@ -283,6 +305,7 @@ pub(super) async fn topic_id(admin: &Admin, topic: &str) -> Result<Option<String
     Ok(described.map(|topic| topic.id.to_string()))
 }
 
+/// Fails if the topic is compacted, or if its configuration cannot be read.
 pub(super) async fn check_not_compacted(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = described.into_values().next().transpose();

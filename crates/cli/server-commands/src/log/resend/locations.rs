@@ -1,4 +1,7 @@
 //! Finds, reads, marks and deletes copies: in directories of this machine, or through the brokers.
+//!
+//! A copy is a directory with records that a broker saved before it truncated its log. The broker's note in it says
+//! when that was, and which offsets it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,10 +23,12 @@ use crate::log::files;
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) copies: Vec<Listed>,
+    /// Each broker whose list is missing or incomplete, with the reason.
     pub(super) missing: Vec<(NodeId, String)>,
 }
 
 /// The copies below these paths, and those beside them that end at their start or start at their end.
+/// Such a neighbour may have the other part of a transaction.
 pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
     let mut named = BTreeSet::new();
     for (file, _) in files::find(paths)?.into_iter().filter(|(_, kind)| *kind == FileKind::Log) {
@@ -32,6 +37,7 @@ pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
 
     let mut copies: BTreeMap<PathBuf, Listed> = BTreeMap::new();
     for path in &named {
+        // Other directories with segments, such as those of live partitions, are no copies.
         let Some(copy) = listed(path, false)? else { continue };
         for path in siblings(path)?.into_iter().filter(|sibling| !named.contains(sibling)) {
             let neighbour = listed(&path, true)?.filter(|other| other.precedes(&copy) || copy.precedes(other));
@@ -43,6 +49,7 @@ pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
 }
 
 /// The copies of the same partition in the same log directory.
+/// Their directory names are equal up to the last dot.
 fn siblings(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     let partition = path.file_name().and_then(|name| name.to_str()?.rsplit_once('.')).map(|(stem, _)| stem);
     let Some(parent) = path.parent() else { return Ok(Vec::new()) };
@@ -51,6 +58,8 @@ fn siblings(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(entries.into_iter().map(|entry| parent.join(entry.name)).collect())
 }
 
+/// Describes the copy in a local directory, or returns `None` if it is no copy. `is_neighbour` means that the operator
+/// has not named it.
 fn listed(path: &Path, is_neighbour: bool) -> Result<Option<Listed>, Failure> {
     let copy = SavedCopy::open(&Disk::os(), path).map_err(|error| Failure::new(error).about(path.display()))?;
     Ok(copy.map(|saved| Listed {
@@ -75,7 +84,8 @@ pub(super) struct Locations<'a>(pub(super) &'a Admin);
 impl Locations<'_> {
     /// The copies of all registered brokers. A former replica keeps its copy, so the assignment does not limit them.
     pub(super) async fn on_brokers(&self) -> Result<Listing, Failure> {
-        let cluster = self.0.describe_cluster(true).await.map_err(|error| Failure::new(explain(&error)))?;
+        let include_fenced = true;
+        let cluster = self.0.describe_cluster(include_fenced).await.map_err(|error| Failure::new(explain(&error)))?;
         let mut listing = Listing::default();
         for node in cluster.nodes {
             let id = node.node.id;
@@ -91,6 +101,7 @@ impl Locations<'_> {
 
     /// Stores in the copy that its records before `next` were sent to the topic.
     pub(super) async fn mark(&self, copy: &Listed, topic: &str, next: Offset) -> Result<(), Failure> {
+        // A copy without a broker is a directory of this machine.
         let Some(broker) = copy.broker else { return Ok(open(copy)?.mark_sent(topic, next)?) };
         let request = CopyRequest { topic: topic.into(), offset: next, ..about(copy, "mark") };
         self.request(broker, request).await.map(drop)
@@ -101,11 +112,13 @@ impl Locations<'_> {
         self.request(broker, about(copy, "delete")).await.map(drop)
     }
 
+    /// Sends a request about copies to a broker, inside Vltava's own DescribeActivity request.
     async fn request(&self, broker: NodeId, copy: CopyRequest) -> Result<CopyReport, Failure> {
         let mut request = DescribeActivityRequest::default();
         request.set_copy_request(&copy);
         let response = self.0.describe_activity(&[broker], &request).await.remove(&broker);
         let response = response.transpose().map_err(|error| Failure::new(explain(&error)))?;
+        // A broker that does not know such requests responds without a report.
         let Some(response) = response.filter(|response| response.has_copy_report()) else {
             return Err(Failure::new(
                 "it runs an earlier version; upgrade it, or run this command on its machine with its log directory",
@@ -124,11 +137,13 @@ impl Source for Locations<'_> {
     }
 }
 
+/// A request to apply `action` to this copy, which it identifies by its path and its note.
 fn about(copy: &Listed, action: &str) -> CopyRequest {
     let path = copy.path.display().to_string();
     CopyRequest { action: action.into(), path: path.into(), note: copy.note.as_str().into(), ..CopyRequest::default() }
 }
 
+/// Adds the copies in a broker's report to the listing. An offline log directory may hide further ones.
 fn add(listing: &mut Listing, broker: NodeId, report: &CopyReport) {
     let offline = report
         .offline_directories

@@ -2,6 +2,10 @@
 //!
 //! The copies' batches at one offset are compared record by record, so equal records are sent once and others are all
 //! sent. A record counts as sent earlier only if the progress has its batch's digest, or an equal record is marked.
+//!
+//! A copy has the records that a broker saved before it truncated its log. A batch is due if the cluster has lost it
+//! and it is committed. The cluster stores the progress as spans: ranges of sent batches, with their digests. A record
+//! is marked if its copy's own progress file says that it is sent.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +16,8 @@ use types::{LeaderEpoch, NodeId, Offset};
 use super::progress::{Progress, Span, Verified};
 use super::saved::{Batch, Listed, Reader, Saved, Source, Summary};
 
-/// A round ends with the batch that reaches one of these limits.
+/// A round is the records that one `Destination::commit` stores. It ends with the batch that reaches one of these
+/// limits.
 const ROUND_RECORDS: usize = 1_000;
 const ROUND_BYTES: usize = 1 << 20;
 
@@ -41,9 +46,11 @@ pub(super) struct Counts {
     pub(super) next: Offset,
 }
 
+/// One copy while it is being merged.
 struct Stream<'a, S> {
     copy: &'a Saved,
     reader: Reader<'a, S>,
+    /// The next batch, or `None` at the end of the copy.
     head: Option<Batch>,
     /// The due batches that have been read of the current epoch.
     span: Span,
@@ -63,6 +70,7 @@ impl<S> Stream<'_, S> {
     }
 
     /// The offset before which the copy's own progress says that the records of this batch are sent.
+    /// It is 0, which covers no record, if the batch is not due or that progress does not count for it (`is_tracked`).
     fn sent_before_in(&self, header: &Header) -> Offset {
         if self.copy.is_due(header) == Some(true) && self.copy.is_tracked(header) { self.sent_before } else { 0 }
     }
@@ -122,6 +130,7 @@ pub(super) async fn send(
         if !allows_duplicates {
             check_no_doubt(copies, epoch, &verified)?;
         }
+        // The new progress is kept in case a copy has further batches of this epoch after those of a later one.
         known.insert(epoch, send_epoch(&mut streams, destination, epoch, stored, &verified).await?);
     }
     Ok(streams.into_iter().map(|stream| stream.counts).collect())
@@ -129,6 +138,7 @@ pub(super) async fn send(
 
 /// Finds the batches that the stored progress, or a copy's own, proves to be sent.
 fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -> Verified {
+    // A witness is a list of due batches. If their digests add up to a stored span's sum, they are the span's batches.
     let mut witnesses: Vec<Vec<&Summary>> = streams.iter().map(|stream| stream.copy.due(epoch)).collect();
 
     // A broker that has truncated in steps has several copies where another broker has one.
@@ -139,6 +149,7 @@ fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -
     witnesses.extend(by_broker.into_values());
 
     let mut verified = stored.verify(&witnesses);
+    // `zip` ends with the streams, so it leaves out the brokers' combined witnesses.
     for (stream, batches) in streams.iter().zip(&witnesses) {
         let marked = batches.iter().filter(|batch| batch.last < stream.sent_before_in(&batch.header));
         verified.sent.extend(marked.map(|batch| batch.digest));
@@ -146,6 +157,7 @@ fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -
     verified
 }
 
+/// Fails if a due batch of the epoch may have been sent by an earlier run, and no digest can prove or disprove that.
 fn check_no_doubt(copies: &[Saved], epoch: LeaderEpoch, verified: &Verified) -> Result<(), Failure> {
     for copy in copies {
         if let Some(batch) = copy.due(epoch).into_iter().find(|batch| verified.is_in_doubt(batch)) {
@@ -161,7 +173,8 @@ fn check_no_doubt(copies: &[Saved], epoch: LeaderEpoch, verified: &Verified) -> 
     Ok(())
 }
 
-/// Returns the new progress.
+/// Sends the unsent records of one leader epoch in rounds, and returns the new progress. `stored` is the progress that
+/// the cluster has, and `verified` is what that proves about these copies.
 async fn send_epoch<S: Source>(
     streams: &mut [Stream<'_, S>],
     destination: &impl Destination,
@@ -176,6 +189,7 @@ async fn send_epoch<S: Source>(
     let mut bytes = 0;
 
     while let Some(offset) = streams.iter().filter_map(|stream| stream.offset_in(epoch)).min() {
+        // Take the batch at this offset from every copy that has one, each with the index of its stream.
         let mut batches = Vec::new();
         for (index, stream) in
             streams.iter_mut().enumerate().filter(|(_, stream)| stream.offset_in(epoch) == Some(offset))
@@ -190,6 +204,7 @@ async fn send_epoch<S: Source>(
         if round.len() >= ROUND_RECORDS || bytes >= ROUND_BYTES {
             stored = progress_of(streams, verified);
             destination.commit(epoch, &stored, &round).await?;
+            // Only a copy that has advanced beyond its own progress needs a new mark.
             for stream in streams.iter().filter(|stream| stream.counts.next > stream.sent_before) {
                 destination.checkpoint(&stream.copy.listed, stream.counts.next).await?;
             }
@@ -214,6 +229,7 @@ fn progress_of<S>(streams: &[Stream<'_, S>], verified: &Verified) -> Progress {
 /// Adds the batches of one offset to the spans and counts of their streams, and returns the records to be sent.
 /// Records are compared, not digests, because compaction can leave the replicas with different parts of a batch.
 fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: &Verified) -> Vec<Record> {
+    // `finished` has the records that need no more sending. It starts with those that an earlier run has sent.
     let mut finished = RecordSet::default();
     for (index, Batch { header, digest, records }) in batches {
         let is_sent = verified.sent.contains(digest);
@@ -223,9 +239,11 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
         }
     }
 
+    // Each other due record is sent once, and counts for the first copy that has it.
     let mut unsent = Vec::new();
     for (index, Batch { header, digest, records }) in batches {
         let stream = &mut streams[*index];
+        // `is_due` is `Some(false)` for a batch that is not to be sent, and `None` if its transaction has no marker.
         let (Some(true), Some(last)) = (stream.copy.is_due(header), records.last()) else { continue };
         stream.span.extend(header, *digest);
         stream.counts.next = last.offset + 1;
@@ -240,6 +258,7 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
     // An abort counts last, because another cluster may have committed the same batch.
     for (index, Batch { header, records, .. }) in batches {
         let copy = streams[*index].copy;
+        // The scope has the batches that this copy decides on, so here "not due" is final.
         if copy.is_due(header) == Some(false) && copy.scope().has(header) {
             for record in records {
                 finished.insert(header, record);
@@ -247,6 +266,7 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
         }
     }
 
+    // The records that are left have no known outcome in any copy.
     for (index, Batch { header, records, .. }) in batches {
         let stream = &mut streams[*index];
         if stream.copy.is_due(header).is_none() {
@@ -256,6 +276,7 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
     unsent
 }
 
+/// The bytes of a record's key, value and headers, for the size limit of a round.
 fn record_bytes(record: &Record) -> usize {
     let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
     headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|bytes| bytes.len()).sum()

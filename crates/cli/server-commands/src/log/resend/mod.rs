@@ -2,6 +2,10 @@
 //!
 //! `locations` finds and reads the copies, `saved` decides which of their batches are due, `merge` makes one log of a
 //! partition's copies, and `destination` stores its records together with the `progress`.
+//!
+//! A copy is a directory with such records, and with the broker's note about the truncation. A batch is due if the
+//! cluster has lost it and it is committed. The progress, which says what has been sent, is kept in the cluster. A copy
+//! is marked when its own progress file says so too.
 
 mod destination;
 mod locations;
@@ -93,6 +97,7 @@ struct Row {
     is_deleted: bool,
 }
 
+/// The state of one execution of the command.
 struct Run<'a> {
     options: &'a Resend,
     admin: &'a Admin,
@@ -112,6 +117,8 @@ impl Resend {
         Ok(report.print(self.connect.json)?)
     }
 
+    /// Sends or discards the selected copies, topic by topic. `local` has the copies in the paths of the command line,
+    /// and without it the brokers list theirs.
     async fn execute(&self, local: Option<Listing>) -> Result<Report, Failure> {
         let (admin, config) = self.clients()?;
         let locations = Locations(&admin);
@@ -127,6 +134,8 @@ impl Resend {
                 "cannot list its copies, which may have further records: {reason}; run the command again when that is \
                  corrected ({advice})"
             );
+            // `refuse` records a failure, which makes the exit code 1. The run continues with the copies that were
+            // found.
             report.refuse("broker", broker, message);
         }
 
@@ -146,13 +155,16 @@ impl Resend {
         Ok(run.finish())
     }
 
+    /// The admin client, and the configuration for each topic's producer.
     fn clients(&self) -> Result<(Admin, ProducerConfig), Failure> {
         let mut settings = self.connect.settings(&[])?;
+        // The user's settings must not weaken delivery. `Writer::start` chooses the transactional id for each topic.
         set(&mut settings.pairs, "acks", "all");
         set(&mut settings.pairs, "enable.idempotence", "true");
         set(&mut settings.pairs, "transactional.id", "");
         // A batch that the topic once accepted may have been compressed.
         default(&mut settings.pairs, "compression.type", "zstd");
+        // The producer's size limits are raised, so that only the topic's own limit decides whether a record fits.
         for key in ["max.request.size", "buffer.memory"] {
             default(&mut settings.pairs, key, &redrive::MAX_RECORD_BYTES.to_string());
         }
@@ -171,6 +183,8 @@ impl Resend {
             if !self.only.is_empty() && !self.only.contains(&topic) {
                 continue;
             }
+            // An unconfirmed copy was made without proof that the records are lost. A local copy has no broker, and is
+            // taken anyway, because the operator has named its path.
             if copy.is_unconfirmed && copy.broker.is_some() && !self.unconfirmed {
                 terminal::warn(&format!(
                     "{copy} is left out, because the partition may still have its records; --unconfirmed includes it"
@@ -200,6 +214,8 @@ impl Run<'_> {
         result.map_err(|error| self.report.refuse("copy", copy, error)).is_ok()
     }
 
+    /// Sends the copies of one topic, partition by partition. An error applies to all of them, while the failures of
+    /// single copies go into the report.
     async fn send_topic(&mut self, config: &ProducerConfig, topic: &str, copies: &[Listed]) -> Result<(), Failure> {
         let options = self.options;
         let admin = self.admin;
@@ -216,13 +232,13 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let name = options.topic.as_deref().unwrap_or(topic);
+        let destination_topic = options.topic.as_deref().unwrap_or(topic);
         if !options.allow_compacted {
-            destination::check_not_compacted(admin, name).await?;
+            destination::check_not_compacted(admin, destination_topic).await?;
         }
         // An operator who names a path has chosen the copy, which may come from another cluster.
         let keeps_partition = options.topic.is_none();
-        let id =
+        let current_topic_id =
             if keeps_partition && options.paths.is_empty() { destination::topic_id(admin, topic).await? } else { None };
         let is_local = options.local_progress;
         let writer =
@@ -230,7 +246,7 @@ impl Run<'_> {
 
         let mut partitions: BTreeMap<&TopicPartition, Vec<&Listed>> = BTreeMap::new();
         for copy in copies {
-            if copy.topic_id().zip(id.as_deref()).is_some_and(|(saved, current)| saved != current) {
+            if copy.topic_id().zip(current_topic_id.as_deref()).is_some_and(|(saved, current)| saved != current) {
                 let message = format!(
                     "it belongs to a deleted topic of the same name: --topic sends its records to another topic, and \
                      {discard}"
@@ -245,7 +261,7 @@ impl Run<'_> {
                 admin,
                 writer: writer.as_ref(),
                 origin,
-                topic: name,
+                topic: destination_topic,
                 keeps_partition,
                 is_local,
                 seen: RefCell::default(),
@@ -256,6 +272,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Sends the copies of one partition, marks them and, with `--delete`, deletes those that are proven to be sent.
     async fn send_partition(&mut self, target: &Target<'_>, listed: &[&Listed]) {
         let (copies, are_all_read) = self.scan(listed).await;
         let result = match self.check_progress(target, &copies).await {
@@ -290,6 +307,8 @@ impl Run<'_> {
             return Ok(());
         }
         if target.is_local {
+            // Writing each copy's current mark again proves, before any record is sent, that its progress can be
+            // stored.
             for listed in copies.iter().map(|copy| &copy.listed) {
                 self.locations.mark(listed, target.topic, listed.sent_before(target.topic)).await?;
             }
@@ -299,6 +318,7 @@ impl Run<'_> {
             return Ok(());
         }
 
+        // Replicas that saved the same records were truncated to the same offset.
         // A marked copy of the same truncation restores the progress.
         let is_marked = |copy: &Saved| {
             let mut replicas =
@@ -306,8 +326,11 @@ impl Run<'_> {
             replicas.any(|replica| replica.listed.sent_before(target.topic) > 0)
         };
         for copy in copies {
+            // A copy without batches has no epochs, and nothing to send.
             let Some((epoch, _)) = copy.epochs else { continue };
+            // The range starts at 0, because `noted` returns -1 if the note has no time.
             let is_old = (0..self.expired_before_ms).contains(&copy.listed.noted("time.ms"));
+            // An empty progress means either that nothing was sent, or that the progress has expired.
             if is_old && !is_marked(copy) && target.progress(epoch).await? == Progress::default() {
                 return Err(Failure::new(format!(
                     "{} is older than offsets.retention.minutes, so the cluster may have forgotten that another \
@@ -335,6 +358,8 @@ impl Run<'_> {
         // The broker's other copies of the partition may depend on the one that failed.
         copies.retain(|copy| !failed.contains(&copy.listed.broker));
 
+        // A neighbour is a copy that the operator has not named. It is sent only if it shares a transaction with a
+        // named one.
         let is_wanted = |copy: &Saved| {
             let mut named = copies.iter().filter(|copy| !copy.listed.is_neighbour);
             !copy.listed.is_neighbour || named.any(|other| other.is_continued_by(copy) || copy.is_continued_by(other))
@@ -343,8 +368,10 @@ impl Run<'_> {
         let mut copies: Vec<Saved> =
             copies.into_iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted).map(|(copy, _)| copy).collect();
 
+        // A transaction that one copy leaves open gets its outcome from the copy that continues it.
         saved::link(&mut copies);
         if self.options.allow_duplicates {
+            // `drop_guess` makes the records due that are left out only because the partition probably still has them.
             for copy in &mut copies {
                 copy.drop_guess();
             }
@@ -352,7 +379,7 @@ impl Run<'_> {
         (copies, failed.is_empty())
     }
 
-    /// Returns true if every copy says that it was sent.
+    /// Stores in each copy how far it has been sent. Returns false if that has failed for one of them.
     async fn mark(&mut self, topic: &str, copies: &[Saved], counts: &[Counts]) -> bool {
         let mut are_all_marked = true;
         for (copy, counts) in copies.iter().zip(counts) {
@@ -365,6 +392,7 @@ impl Run<'_> {
         are_all_marked
     }
 
+    /// Completes the report with a table, a summary line and the fields of the JSON document.
     fn finish(self) -> Report {
         let Run { options, mut report, rows, .. } = self;
         let total: u64 = rows.iter().map(|row| row.records).sum();
@@ -405,11 +433,14 @@ impl Row {
 
 /// For each copy, whether a successful run has proven that it is no longer needed. A guess keeps all copies, because
 /// the others have the markers of its transactions.
+/// The guess is that the partition still has the records that a copy leaves out (see `Saved::skips_on_a_guess`). A copy
+/// is also needed while it has undecided records, whose transaction has no marker.
 fn proven_sent(copies: &[Saved], counts: &[Counts]) -> Vec<bool> {
     let has_guess = copies.iter().any(Saved::skips_on_a_guess);
     counts.iter().map(|count| !has_guess && count.undecided == 0).collect()
 }
 
+/// Warns of the records that were not sent: those left out on a guess, missing from the copy, or without a marker.
 fn warn_about(saved: &Saved, counts: &Counts) {
     let copy = &saved.listed;
     if saved.skips_on_a_guess() {
@@ -433,6 +464,7 @@ fn warn_about(saved: &Saved, counts: &Counts) {
     }
 }
 
+/// One row for each copy, for a run on local paths.
 fn by_copy(rows: &[Row]) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "COPY"]);
     for Row { copy, records, .. } in rows {
@@ -447,6 +479,7 @@ fn by_copy(rows: &[Row]) -> Table {
     table
 }
 
+/// One row for each partition, with the totals of its copies on all brokers.
 fn by_partition(rows: &[Row]) -> Table {
     let mut partitions: BTreeMap<&TopicPartition, Vec<&Row>> = BTreeMap::new();
     for row in rows.iter() {

@@ -3,6 +3,9 @@
 //! A leader epoch, an offset and a timestamp do not identify a record: another cluster, or another topic of the same
 //! name, can have all three. So only digests prove that a batch is sent. A span has the sum of its batches' digests,
 //! which a copy with the same batches reproduces. Replicas differ at their ends, so it also lists its last digests.
+//!
+//! A copy has the records that a broker saved before it truncated its log. A batch is due if the cluster has lost it
+//! and it is committed. A digest is a hash of all bytes of a batch.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -32,9 +35,10 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn has(&self, header: &Header) -> bool {
-        let is_its =
+        // A listed transaction has its producer's batches from its first offset on.
+        let contains_batch =
             |(producer, first): &(i64, Offset)| *producer == header.producer_id() && *first <= header.base_offset();
-        (header.is_transactional() && self.transactions.iter().any(is_its)) == self.is_only
+        (header.is_transactional() && self.transactions.iter().any(contains_batch)) == self.is_only
     }
 }
 
@@ -60,11 +64,13 @@ fn sum<'a>(digests: impl IntoIterator<Item = &'a Digest>) -> Digest {
 impl Span {
     /// A span without batches.
     pub(super) fn new(scope: Scope) -> Span {
+        // The bounds start inverted, so that the first batch sets them and an empty span contains nothing.
         let first = Offset::MAX;
         let last = Offset::MIN;
         Span { first, last, oldest_ms: i64::MAX, newest_ms: i64::MIN, scope, sum: 0, tail: VecDeque::new() }
     }
 
+    /// Adds a batch to the span.
     pub(super) fn extend(&mut self, header: &Header, digest: Digest) {
         self.first = self.first.min(header.base_offset());
         self.last = self.last.max(header.base_offset());
@@ -87,18 +93,21 @@ impl Span {
             && self.scope.has(header)
     }
 
+    /// Parses one span in the format that `Progress` describes. `None` if it is malformed.
     fn parse(text: &str) -> Option<Span> {
         let fields: Vec<&str> = text.split(':').collect();
         let [first, last, oldest_ms, newest_ms, kind @ ("only" | "except"), transactions, sum, tail] = fields[..]
         else {
             return None;
         };
+
         let transaction = |text: &str| -> Option<(i64, Offset)> {
             let (producer, offset) = text.split_once('@')?;
             Some((producer.parse().ok()?, offset.parse().ok()?))
         };
         let digest = |text: &str| Digest::from_str_radix(text, 16).ok();
         let transactions = transactions.split_terminator(',').map(transaction).collect::<Option<_>>()?;
+
         Some(Span {
             first: first.parse().ok()?,
             last: last.parse().ok()?,
@@ -133,9 +142,11 @@ impl Progress {
     }
 
     /// Compares the spans with the witnesses. Each of these has the due batches of one copy, or of several.
+    /// A witness proves a span if the digests of its batches in the span's bounds add up to the span's sum.
     pub(super) fn verify(&self, witnesses: &[Vec<&Summary>]) -> Verified {
         let mut verified = Verified::default();
         for span in &self.0 {
+            // A short span lists all of its digests in its tail, and needs no witness.
             let mut is_known = sum(&span.tail) == span.sum;
             let mut holders = Vec::new();
             verified.sent.extend(&span.tail);
@@ -201,6 +212,7 @@ impl Verified {
     /// The progress with this run's spans, which are in the order of their witnesses. They replace the stored spans
     /// that they include, so the number of spans does not grow with batches or runs.
     pub(super) fn progress_with(&self, current: &[&Span]) -> Progress {
+        // `current` has one span for each copy, so `get` skips the witnesses that combine several copies.
         let is_replaced = |stored: &StoredSpan| {
             let mut holders = stored.holders.iter().filter_map(|index| current.get(*index));
             holders.any(|holder| holder.first <= stored.span.first && stored.span.last <= holder.last)
@@ -209,12 +221,14 @@ impl Verified {
 
         let mut spans: Vec<Span> = Vec::new();
         for span in kept.chain(current.iter().copied()) {
+            // Leave out empty spans, whose bounds are inverted, and duplicates, which have the same sum.
             if span.first <= span.last && spans.iter().all(|other| other.sum != span.sum) {
                 spans.push(span.clone());
             }
         }
 
         let mut progress = Progress(spans);
+        // The text must fit in the metadata of an offset commit. Only the tails can shrink without forgetting a span.
         let mut length = MAX_LISTED_DIGESTS;
         while length > 0 && progress.to_string().len() > MAX_TEXT_BYTES {
             length = length * 3 / 4;

@@ -3,6 +3,11 @@
 //! A failback saves the end of a log. If the failover split a transaction, it also saves a second copy from that
 //! transaction's start. The cluster still has that copy's other records, and the first copy has the marker. So the two
 //! are always sent together.
+//!
+//! A copy is a directory with records that a broker saved before it truncated its log. A failback is the return from a
+//! standby cluster to the original one. The copy from a split transaction's start is called split, and any other is
+//! whole. A batch is due if the cluster has lost it and it is committed. A run is one execution of the command, and it
+//! "passes" a batch if it moves the copy's own progress beyond the batch without sending it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +31,9 @@ pub(super) struct Listed {
     pub(super) partition: TopicPartition,
     pub(super) is_unconfirmed: bool,
     pub(super) is_split: bool,
+    /// The broker's note about the truncation, as lines `KEY=VALUE`.
     pub(super) note: String,
+    /// How far the copy has been sent to each topic, as lines `TOPIC=OFFSET`.
     pub(super) progress: String,
     /// The operator has not named it. It is sent only if it shares a transaction with a named copy.
     pub(super) is_neighbour: bool,
@@ -54,6 +61,8 @@ impl Listed {
 
     /// Whether `next` starts where this copy ends.
     pub(super) fn precedes(&self, next: &Listed) -> bool {
+        // A copy has the offsets from `truncated.to` to `log.end.offset`, unless the broker has omitted bytes at its
+        // end.
         (self.broker, &self.partition) == (next.broker, &next.partition)
             && self.topic_id() == next.topic_id()
             && self.path != next.path
@@ -63,6 +72,7 @@ impl Listed {
 
     /// Earlier versions did not mark the copy of a split transaction, so any of their copies can be one.
     fn may_be_split(&self) -> bool {
+        // The key `marks.split` says that the broker would have marked a split copy.
         self.is_split || value(&self.note, "marks.split").is_none()
     }
 }
@@ -114,6 +124,7 @@ impl<'a, S: Source> Reader<'a, S> {
         Reader { source, copy, buffer: Bytes::new(), position: CopyPosition::default() }
     }
 
+    /// The next batch, or `None` at the end of the copy.
     pub(super) async fn next_batch(&mut self) -> Result<Option<Batch>, Failure> {
         if self.buffer.is_empty() {
             (self.buffer, self.position) = self.source.read(self.copy, self.position).await?;
@@ -122,7 +133,7 @@ impl<'a, S: Source> Reader<'a, S> {
             return Ok(None);
         }
 
-        // In every format, the length follows the offset and counts the bytes after itself.
+        // In every format, a length of 4 bytes follows the offset of 8, and does not count these 12 bytes.
         let length =
             self.buffer.get(8..).and_then(|rest| rest.first_chunk::<4>()).map(|bytes| u32::from_be_bytes(*bytes));
         let size = length.map(|length| length as usize + 12).filter(|size| *size <= self.buffer.len());
@@ -131,6 +142,7 @@ impl<'a, S: Source> Reader<'a, S> {
     }
 }
 
+/// Decodes a batch after checking its CRC.
 fn decode(bytes: &Bytes) -> Result<Batch, batch::BatchError> {
     BatchView::parse_stored(bytes)?.check_crc()?;
     let records = Records::new(bytes)?;
@@ -162,6 +174,7 @@ pub(super) struct Saved {
 }
 
 impl Saved {
+    /// Reads the whole copy, and keeps a summary of each data batch and the outcome of each transaction.
     pub(super) async fn scan(source: &impl Source, listed: &Listed) -> Result<Saved, Failure> {
         let mut markers: BTreeMap<i64, Vec<(Offset, bool)>> = BTreeMap::new();
         let mut open = BTreeMap::new();
@@ -174,6 +187,7 @@ impl Saved {
                 batches.push(Summary { header, digest, last: last.offset });
             }
 
+            // A producer's first transactional batch opens a transaction, and its next marker ends it.
             let producer = header.producer_id();
             if header.is_transactional() && !header.is_control() {
                 open.entry(producer).or_insert(header.base_offset());
@@ -207,6 +221,8 @@ impl Saved {
     pub(super) fn is_continued_by(&self, other: &Saved) -> bool {
         // A log is truncated from its end. A later copy with the next offsets has records that were written since.
         let is_same_log = self.listed.may_be_split() || other.listed.noted("time.ms") <= self.listed.noted("time.ms");
+        // Leader epochs never decrease within a log, so the next copy cannot start with a lower one than this one ends
+        // with.
         let is_in_order = self.epochs.zip(other.epochs).is_some_and(|(own, next)| own.1 <= next.0);
         !self.open.is_empty() && self.listed.precedes(&other.listed) && is_same_log && is_in_order
     }
@@ -216,6 +232,7 @@ impl Saved {
         if header.is_control() {
             return Some(false);
         }
+        // Of a split copy, only the transactions that it leaves open are lost.
         if !header.is_transactional() {
             return Some(!self.is_split);
         }
@@ -235,6 +252,8 @@ impl Saved {
     pub(super) fn sent_before(&self, topic: &str) -> Offset {
         let next = self.listed.sent_before(topic);
 
+        // The batch at which the progress ends shows how the earlier run has read the copy. `outcome` is `None` if
+        // there is no such batch, and otherwise the result of `is_due` for it.
         let ends_there = |batch: &Summary| batch.header.base_offset() < next && next <= batch.header.next_offset();
         let outcome = self.batches.iter().find(|&batch| ends_there(batch)).map(|batch| self.is_due(&batch.header));
 
@@ -245,6 +264,7 @@ impl Saved {
             // A run with the next copy may have taken a whole copy for a split one, and passed its other records.
             !self.listed.may_be_split() || outcome != Some(None)
         };
+        // A progress that cannot be trusted proves nothing, so it counts as 0.
         if is_valid { next } else { 0 }
     }
 
@@ -272,19 +292,26 @@ impl Saved {
     }
 
     /// The batches that are finished once this copy has been sent.
+    /// For a split copy these are only the open transactions whose outcome is known. For a whole copy they are
+    /// everything except the open transactions whose outcome is unknown.
     pub(super) fn scope(&self) -> Scope {
-        let listed =
+        let named_transactions =
             self.open.iter().filter(|(producer, _)| self.later_outcomes.contains_key(*producer) == self.is_split);
-        Scope { is_only: self.is_split, transactions: listed.map(|(producer, offset)| (*producer, *offset)).collect() }
+        Scope {
+            is_only: self.is_split,
+            transactions: named_transactions.map(|(producer, offset)| (*producer, *offset)).collect(),
+        }
     }
 }
 
 /// Gives each copy the outcomes of its open transactions, where another copy continues it.
 pub(super) fn link(copies: &mut [Saved]) {
     let outcomes_for = |copy: &Saved| {
+        // If several copies could continue this one, the one that was saved closest in time does.
         let distance = |other: &&Saved| other.listed.noted("time.ms").abs_diff(copy.listed.noted("time.ms"));
-        let rest = copies.iter().filter(|other| copy.is_continued_by(other)).min_by_key(distance)?;
-        let outcomes = copy.open.keys().filter_map(|producer| Some((*producer, rest.outcome(*producer, 0)?)));
+        let continuation = copies.iter().filter(|other| copy.is_continued_by(other)).min_by_key(distance)?;
+        // The producer's first marker in the continuation, searched from offset 0, ends the open transaction.
+        let outcomes = copy.open.keys().filter_map(|producer| Some((*producer, continuation.outcome(*producer, 0)?)));
         Some(outcomes.collect::<BTreeMap<i64, bool>>())
     };
     let found: Vec<_> = copies.iter().map(outcomes_for).collect();
@@ -292,6 +319,7 @@ pub(super) fn link(copies: &mut [Saved]) {
     for (copy, outcomes) in copies.iter_mut().zip(found) {
         if let Some(outcomes) = outcomes {
             copy.later_outcomes = outcomes;
+            // For a copy of an earlier version this is a guess, which `skips_on_a_guess` reports.
             copy.is_split = copy.listed.may_be_split();
         }
     }

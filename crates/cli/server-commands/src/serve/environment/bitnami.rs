@@ -22,6 +22,7 @@ pub(super) const VARIABLES: &[&str] = &[
 /// A user name and its password.
 type User<'a> = (&'a str, &'a str);
 
+/// The users that the variables define: those of clients, and the node's own for brokers and for controllers.
 struct Users<'a> {
     clients: Vec<User<'a>>,
     inter_broker: Option<User<'a>>,
@@ -38,14 +39,15 @@ impl<'a> Users<'a> {
         if names.len() != passwords.len() {
             return Err(Failure::new("KAFKA_CLIENT_PASSWORDS needs one password for each of KAFKA_CLIENT_USERS"));
         }
-        let node = |role: &str, default: &'static str| -> Option<User<'a>> {
+        // `default` is the user name that applies without a variable. Without a password there is no such user.
+        let node_user = |role: &str, default: &'static str| -> Option<User<'a>> {
             let name = variables.get(&format!("KAFKA_{role}_USER")).unwrap_or(default);
             Some((name, variables.get(&format!("KAFKA_{role}_PASSWORD"))?))
         };
         Ok(Users {
             clients: names.into_iter().zip(passwords).collect(),
-            inter_broker: node("INTER_BROKER", "user"),
-            controller: node("CONTROLLER", "controller_user"),
+            inter_broker: node_user("INTER_BROKER", "user"),
+            controller: node_user("CONTROLLER", "controller_user"),
         })
     }
 }
@@ -56,10 +58,13 @@ pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys,
     let listeners = settings.listeners();
     let mut keys = Keys::new();
 
+    // A broker connects to the controllers' listener without having it, and needs a login for that too.
     let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);
     for name in names.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl())) {
         let prefix = format!("listener.name.{}", name.to_lowercase());
         let mut mechanisms = settings.listener_value(name, None, "sasl.enabled.mechanisms").items().to_vec();
+        // `own` is the user as which this node authenticates at the listener, and `clients` are the further users it
+        // accepts.
         let (own, clients) = if listeners.is_controller(name) {
             (users.controller, &[][..])
         } else {
@@ -69,6 +74,7 @@ pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys,
             continue;
         }
 
+        // Nodes use a single mechanism with the controllers, so that listener enables only this one.
         if listeners.is_controller(name) {
             let mechanism = settings.get_str("sasl.mechanism.controller.protocol").to_owned();
             keys.insert(format!("{prefix}.sasl.enabled.mechanisms"), mechanism.clone());
@@ -82,6 +88,8 @@ pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys,
     Ok(keys)
 }
 
+/// The value of `sasl.jaas.config` with which the node authenticates as `own`, and accepts `own` and `clients`. `None`
+/// for a mechanism without passwords.
 fn login(mechanism: Mechanism, own: Option<User<'_>>, clients: &[User<'_>]) -> Option<String> {
     let mut options = Keys::new();
     if let Some((name, password)) = own {
@@ -92,6 +100,7 @@ fn login(mechanism: Mechanism, own: Option<User<'_>>, clients: &[User<'_>]) -> O
             let accepted = clients.iter().copied().chain(own);
             options.extend(accepted.map(|(name, password)| (format!("user_{name}"), password.to_owned())));
         }
+        // SCRAM credentials are in the metadata log, not in the login module. See `scram_users`.
         Mechanism::Scram(_) => {}
         Mechanism::OAuthBearer | Mechanism::Gssapi | Mechanism::AwsMskIam => return None,
     }
@@ -104,7 +113,8 @@ pub(super) fn scram_users(variables: &Variables, settings: &Settings) -> Result<
     let mut records = Vec::new();
     for mechanism in settings.get_list("sasl.enabled.mechanisms").iter().filter(|name| name.starts_with("SCRAM-")) {
         for (name, password) in users.clients.iter().copied().chain(users.inter_broker) {
-            // Both are passed by lookup, so that they may contain commas and brackets.
+            // `scram_user` parses an argument of `--add-scram`. The name and the password are placeholders that the
+            // closure resolves, so that they may contain commas and brackets.
             let argument = format!("{mechanism}=[name=${{env:NAME}},password=${{env:PASSWORD}}]");
             let record = broker::scram_user(&argument, &|what| match what {
                 Elsewhere::Variable("NAME") => Ok(name.into()),

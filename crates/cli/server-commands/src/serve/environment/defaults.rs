@@ -10,6 +10,7 @@ const FULL_REPLICATION: usize = 3;
 const ADDED_LISTENER: &str = ",CONTROLLER://localhost:9093";
 
 /// Defaults that depend on which keys the operator has chosen.
+/// `chosen` has the keys of the file, the variables and `--set`.
 pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
     let mut keys = Keys::new();
     let mut set = |key: &str, value: &str| drop(keys.insert(key.to_owned(), value.to_owned()));
@@ -23,6 +24,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
         set("ssl.client.auth", "required");
     }
 
+    // Without `listeners`, the node binds the advertised ports on all interfaces.
     let derived = chosen.get("advertised.listeners").map(|advertised| on_all_interfaces(advertised));
     // A ZooKeeper-era configuration must reach its error, and not become a single node.
     if has("process.roles") || has("zookeeper.connect") {
@@ -32,6 +34,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
         return keys;
     }
 
+    // Without roles, the node is a single one that is both broker and controller.
     set("process.roles", "broker,controller");
     set("controller.listener.names", "CONTROLLER");
     set("node.id", chosen.get("broker.id").map_or("1", String::as_str));
@@ -48,6 +51,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
 /// Adds the controller listener of [`for_keys`] to the operator's protocol map, which cannot be expected to have it.
 /// A listener that the operator has chosen never gets a protocol here.
 pub(super) fn map_added_listener(chosen: &Keys, keys: &mut Keys) {
+    // The operator's own keys must not name the listener, even if they happen to end like the added one.
     let is_chosen = |key: &str| chosen.get(key).is_some_and(|value| value.contains("CONTROLLER://"));
     let is_added = keys.get("listeners").is_some_and(|key| key.ends_with(ADDED_LISTENER));
     if !is_added || is_chosen("listeners") || is_chosen("advertised.listeners") {
@@ -78,6 +82,7 @@ fn on_all_interfaces(advertised: &str) -> String {
 pub(super) fn for_internal_topics(settings: &Settings, is_bitnami: bool, warnings: &mut Vec<Warning>) -> Keys {
     let lists = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
     let controllers = lists.iter().map(|key| settings.get_list(key).len()).fold(1, usize::max);
+    // The number of brokers is an estimate. In a cluster of combined nodes it is the number of controllers.
     let brokers = match (settings.is_broker(), settings.is_controller()) {
         (true, true) => controllers,
         // A broker cannot tell how many others there are. Bitnami's image assumes none.
@@ -87,11 +92,14 @@ pub(super) fn for_internal_topics(settings: &Settings, is_bitnami: bool, warning
     if brokers >= FULL_REPLICATION {
         return Keys::new();
     }
+
     let factors = ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    // On a single node the estimate is certain, so it needs no warning.
     if let Some(key) = factors.iter().find(|key| settings.explicit(key).is_none() && !settings.is_single_node()) {
         let advice = format!("not set, so this node uses {brokers}; set it to 3 in a cluster of three or more brokers");
         warnings.push(Warning::Doubtful { key: (*key).to_owned(), advice });
     }
+
     let mut keys: Keys = factors.map(|key| (key.to_owned(), brokers.to_string())).into();
     keys.insert("transaction.state.log.min.isr".to_owned(), "1".to_owned());
     // An environment from before share groups has no value for their topic, but shows the size of the cluster.

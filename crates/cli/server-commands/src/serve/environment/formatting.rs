@@ -22,10 +22,10 @@ const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// The format for empty directories. Fails if the variables name another cluster than the directories.
 pub(super) fn plan(variables: &Variables, settings: &Settings) -> Result<Format, Failure> {
-    let named = VARIABLES[1..].iter().find_map(|name| Some((*name, variables.get(name)?.trim())));
+    let named_id = VARIABLES[1..].iter().find_map(|name| Some((*name, variables.get(name)?.trim())));
     let directory = settings.metadata_log_dir();
     // The start itself reports a directory that cannot be read.
-    if let (Some((name, id)), Ok(Some(stored))) = (named, LogDirectory::identity(&Disk::os(), Path::new(directory)))
+    if let (Some((name, id)), Ok(Some(stored))) = (named_id, LogDirectory::identity(&Disk::os(), Path::new(directory)))
         && stored != id
     {
         return Err(Failure::new(format!(
@@ -33,11 +33,14 @@ pub(super) fn plan(variables: &Variables, settings: &Settings) -> Result<Format,
              an empty volume"
         )));
     }
+
+    // Without `controller.quorum.voters` the quorum is dynamic, and the format decides how it starts: with the listed
+    // initial controllers, with this node alone, or without voters, so that the node joins an existing quorum.
     let is_dynamic = settings.quorum_voters().is_empty();
     let initial = variables.get(INITIAL_CONTROLLERS).filter(|_| is_dynamic && settings.is_controller());
     let standalone = is_dynamic && initial.is_none() && is_only_controller(settings);
     Ok(Format {
-        cluster_id: named.map_or(DEFAULT_CLUSTER_ID, |(_, id)| id).to_owned(),
+        cluster_id: named_id.map_or(DEFAULT_CLUSTER_ID, |(_, id)| id).to_owned(),
         standalone,
         initial_controllers: initial.map(str::to_owned),
         no_initial_controllers: is_dynamic && initial.is_none() && !standalone,

@@ -43,6 +43,8 @@ pub(super) fn asks_for_security(key: &str, value: &str) -> bool {
 }
 
 /// Fails for security variables that are not understood, and warns of those that no listener uses.
+/// `chosen` has the keys that the operator has set. `warnings` has those of the configuration, which name its unknown
+/// keys.
 pub(super) fn check(
     variables: &Variables,
     settings: &Settings,
@@ -53,6 +55,7 @@ pub(super) fn check(
     for (name, key, value) in variables.settings() {
         // A config provider may read the variable, as in `${env:KAFKA_ADMIN_PASSWORD}`.
         if chosen.values().any(|value| value.contains(&format!(":{name}}}"))) {
+            // Such a variable stands for no key, so the warning about its key is dropped.
             warnings.retain(|warning| warning.key() != key);
         } else if asks_for_security(&key, value) {
             errors.extend(unknown_listener(&key, settings).or_else(|| unknown_key(&key, warnings)).map(|cause| {
@@ -66,6 +69,8 @@ pub(super) fn check(
     if !errors.is_empty() {
         return Err(Failure::all(errors));
     }
+
+    // Each warning names one variable or key that is meant for the unused feature.
     let first_key = |word: &str| chosen.keys().map(String::as_str).find(|key| key.split('.').any(|part| part == word));
     let login = bitnami::VARIABLES.iter().copied().find(|name| variables.get(name).is_some());
     warnings.extend(unused(settings, login.or(first_key("sasl")), "SASL", SecurityProtocol::has_sasl));
@@ -73,6 +78,7 @@ pub(super) fn check(
     Ok(())
 }
 
+/// The cause for an error message if the configuration's warnings report `key` as unknown.
 fn unknown_key(key: &str, warnings: &[Warning]) -> Option<String> {
     warnings.iter().find_map(|warning| match warning {
         Warning::Unknown { key: unknown, nearest } if unknown == key => {
@@ -83,9 +89,11 @@ fn unknown_key(key: &str, warnings: &[Warning]) -> Option<String> {
     })
 }
 
+/// The cause for an error message if `key` has the prefix of a listener that does not exist.
 fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
     let rest = key.strip_prefix("listener.name.")?;
     let listeners = settings.listeners();
+    // A single underscore in a variable becomes a dot, which splits a listener name such as `SASL_SSL` in two.
     let is_split = |name: &str| {
         name.contains(['_', '-']) && rest.starts_with(&format!("{}.", name.to_lowercase().replace(['_', '-'], ".")))
     };
@@ -93,6 +101,7 @@ fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
         let spelled = listener.name.replace('_', "__").replace('-', "___");
         return Some(format!("the listener {} must be written as {spelled} in a variable's name", listener.name));
     }
+
     let name = rest.split('.').next()?.to_uppercase();
     // The default protocol map has the four protocols as names, whether or not the node listens on them.
     let is_mapped =
@@ -102,6 +111,7 @@ fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
     (!is_known).then(|| format!("there is no listener {name}"))
 }
 
+/// A warning about `key`, which configures `feature`, if `has` is true for no listener's security protocol.
 fn unused(settings: &Settings, key: Option<&str>, feature: &str, has: fn(SecurityProtocol) -> bool) -> Option<Warning> {
     let listeners = settings.listeners();
     let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);

@@ -27,6 +27,7 @@ pub(super) const STARTED_LINE: &str = "Transitioning from RECOVERY to RUNNING. K
 type Keys = BTreeMap<String, String>;
 
 /// The options of a node that is configured by the environment, and that formats empty directories.
+/// `set` and `default` are the `KEY=VALUE` arguments of `--set` and `--default`.
 pub(crate) fn load(
     file: Option<&Path>,
     set: &[String],
@@ -42,14 +43,19 @@ pub(crate) fn load(
     keys.extend(config_file::arguments("--default", default)?);
     keys.extend(chosen.clone());
     defaults::map_added_listener(&chosen, &mut keys);
-    let (settings, more) = config_file::check(keys.into_iter().collect(), &mut warnings)?;
-    let mut more: Vec<Warning> = more.into_iter().filter(|warning| chosen.contains_key(warning.key())).collect();
-    guard::check(&variables, &settings, &chosen, &mut more)?;
-    warnings.extend(more);
+    let (settings, key_warnings) = config_file::check(keys.into_iter().collect(), &mut warnings)?;
+    // Warnings about the built-in defaults would name keys that the operator has never set.
+    let mut key_warnings: Vec<Warning> =
+        key_warnings.into_iter().filter(|warning| chosen.contains_key(warning.key())).collect();
+    // This fails if a variable asks for security and would have no effect.
+    guard::check(&variables, &settings, &chosen, &mut key_warnings)?;
+    warnings.extend(key_warnings);
 
+    // These defaults depend on the parsed listeners and roles, so they are added in a second step, to unset keys only.
     let mut derived = bitnami::logins(&variables, &settings)?;
     derived.extend(defaults::for_internal_topics(&settings, variables.is_bitnami(), &mut warnings));
     derived.retain(|key, _| settings.explicit(key).is_none());
+    // `overlaid` applies two layers of keys, and one is enough here.
     let settings = settings.overlaid(&derived, &Keys::new()).map_err(Failure::all)?;
     let options = ServerOptions {
         formats_itself: true,
@@ -63,6 +69,7 @@ pub(crate) fn load(
 
 /// The configuration keys that the variables set.
 pub(crate) fn keys_of_environment() -> Result<Keys, Failure> {
+    // The warnings about keys that two variables set are dropped.
     Ok(Variables::of_process().pairs(&mut Vec::new())?.into_iter().collect())
 }
 

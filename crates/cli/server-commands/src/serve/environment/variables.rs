@@ -71,6 +71,7 @@ impl Variables {
         let own = all.filter(|(name, value)| !is_special(name) && !is_service_link(name, value));
         let mut settings: Vec<_> = own.map(|(name, value)| (name, key_of(name), value)).collect();
         settings.retain(|(_, key, value)| !(value.trim().is_empty() && UNSET_IF_EMPTY.contains(&key.as_str())));
+        // The sort is stable. A later variable wins, so Bitnami's override the plain ones.
         settings.shared_sort_by_key(|(name, ..)| name.starts_with(BITNAMI_PREFIX));
         settings
     }
@@ -80,13 +81,16 @@ impl Variables {
         if let Some((name, _)) = self.0.iter().find(|(_, value)| value.is_none()) {
             return Err(Failure::new(format!("the environment variable {name} is not UTF-8 text")));
         }
+
         let mut keys = Keys::new();
         for (name, key, value) in self.settings() {
             let value = unescape(value);
+            // Several variables can stand for one key, such as `KAFKA_NODE_ID` and `KAFKA_CFG_NODE_ID`.
             if keys.insert(key.clone(), value.clone()).is_some_and(|earlier| earlier != value) {
                 warnings.push(Warning::Doubtful { key, advice: format!("two variables set it, and {name} is used") });
             }
         }
+
         for (name, key) in SECRET_FILES {
             let Some(file) = self.get(name) else { continue };
             let path = Path::new(SECRETS_DIRECTORY).join(file);
@@ -98,6 +102,7 @@ impl Variables {
 
     /// The variables that ask for something other than these settings. Variables for clients are left out.
     pub(super) fn without_effect_on(&self, settings: &Settings) -> Vec<&str> {
+        // Any other `KAFKA_*` variable is probably meant for a client.
         let is_setting = |name: &str, key: &str, value: &str| {
             config::find(Scope::Broker, key).is_some()
                 || name.starts_with(BITNAMI_PREFIX)
@@ -107,11 +112,13 @@ impl Variables {
             .settings()
             .into_iter()
             .filter(|(name, key, value)| is_setting(name, key, value) && settings.explicit(key) != Some(value.trim()));
+        // The variables for users, formatting and secret files stand for no key to compare, so they always count.
         let special = self.0.keys().map(String::as_str).filter(|name| is_special(name) && !NOT_KEYS.contains(name));
         special.chain(differing.map(|(name, ..)| name)).collect()
     }
 }
 
+/// Whether a variable's name does not spell a key: it is for the JVM, Bitnami's users, formatting or a secret file.
 fn is_special(name: &str) -> bool {
     [NOT_KEYS, bitnami::VARIABLES, formatting::VARIABLES].iter().any(|names| names.contains(&name))
         || SECRET_FILES.iter().any(|(secret, _)| *secret == name)
@@ -124,7 +131,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
         || name.contains("_SERVICE_PORT")
 }
 
-/// One underscore is a dot, two are an underscore, and three are a hyphen.
+/// The key that a variable's name spells. One underscore is a dot, two are an underscore, and three are a hyphen.
 fn key_of(name: &str) -> String {
     let bitnami = name.strip_prefix(BITNAMI_PREFIX);
     let rest = bitnami.or(name.strip_prefix(PREFIX)).unwrap_or(name);
@@ -147,8 +154,10 @@ fn unescape(value: &str) -> String {
         let mut characters = after.chars();
         let escaped = characters.next();
         rest = characters.as_str();
+        // The character that the next four hexadecimal digits stand for. It is used only after `\u`.
         let code = rest.get(..4).and_then(|digits| char::from_u32(u32::from_str_radix(digits, 16).ok()?));
         match (escaped, code) {
+            // A line continuation also drops the indentation of the next line.
             (Some('\n' | '\r'), _) => rest = rest.trim_start(),
             (Some('n'), _) => text.push('\n'),
             (Some('r'), _) => text.push('\r'),
@@ -158,12 +167,14 @@ fn unescape(value: &str) -> String {
                 text.push(character);
                 rest = &rest[4..];
             }
+            // Any other escaped character stands for itself, and a final backslash is dropped.
             (other, _) => text.extend(other),
         }
     }
     text + rest
 }
 
+/// The password in a secret file, without surrounding white space. `name` is the variable, for error messages.
 fn password(name: &str, path: &Path) -> Result<String, Failure> {
     let failed = |reason: String| Failure::new(format!("{name}: {reason}"));
     let bytes = pairs::ask(Elsewhere::File(path)).map_err(failed)?;

@@ -22,6 +22,7 @@ impl Report {
         let failures: Vec<String> = self.failures.iter().map(Trouble::text).collect();
         let mut listed = self.document.get(FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
 
+        // A missing part needs no warning if the output that the user will see names it already.
         let mut reported: Vec<&str> = failures.iter().map(String::as_str).collect();
         reported.extend(listed.iter().filter_map(Value::as_str));
         if !as_json {
