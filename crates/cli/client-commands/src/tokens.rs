@@ -92,6 +92,7 @@ struct Secret {
 }
 
 impl Secret {
+    /// Reads and decodes the token's HMAC. White space, such as a line break, is ignored.
     fn read(&self) -> Result<Vec<u8>, Failure> {
         let bytes = input::secret_bytes(&self.secret_file)?;
         let text =
@@ -123,7 +124,8 @@ impl Tokens {
     }
 }
 
-/// A token works with either SCRAM mechanism. The caller's own is known to be enabled.
+/// The mechanism for the printed client properties. A token works with either SCRAM mechanism, but only the caller's
+/// own, which `pairs` configure, is known to be enabled.
 fn mechanism(pairs: &[(String, String)]) -> &'static str {
     let is_512 = |(key, value): &(String, String)| key.starts_with("sasl.mechanism") && value.ends_with("SHA-512");
     if pairs.iter().any(is_512) { "SCRAM-SHA-512" } else { "SCRAM-SHA-256" }
@@ -137,6 +139,7 @@ fn valid_until(until_ms: i64) -> Report {
 }
 
 impl Create {
+    /// Creates the token, and prints the client properties that authenticate with it.
     async fn run(self, admin: &Admin, mechanism: &str) -> Result<Report, Failure> {
         let max_lifetime = self.max_lifetime_ms.map(Duration::from_millis);
         let new = NewDelegationToken { owner: self.owner, renewers: self.renewer, max_lifetime };
@@ -175,6 +178,7 @@ impl List {
     }
 }
 
+/// A token for `--json`, with its secret. `last_ms` is the time beyond which it cannot be renewed.
 fn document(token: &DelegationToken) -> Value {
     json!({
         "id": token.id, "secret": token.password(), "owner": token.owner, "requester": token.requester,

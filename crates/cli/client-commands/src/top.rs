@@ -79,8 +79,10 @@ impl Order {
         format!("{self:?}").to_lowercase()
     }
 
+    /// The rate by which a row is sorted, the largest first.
     fn weight(self, [bytes_in, bytes_out, records]: Values) -> f32 {
         match self {
+            // Only groups have a lag, so that order sorts the other lists by their traffic.
             Order::Traffic | Order::Lag => bytes_in + bytes_out,
             Order::In => bytes_in,
             Order::Out => bytes_out,
@@ -97,6 +99,7 @@ impl Top {
         }
         block_on(async {
             let admin = self.connect.admin()?;
+            // This rejects a connection to the controllers.
             crate::cluster::require_brokers(&admin)?;
             let report = screen(&admin, self.sort, self.rows).await?;
             if self.once || self.connect.json || !terminal::is_displayed() {
@@ -114,14 +117,17 @@ impl Top {
     }
 
     /// Shows one screen after the other, until the key q.
+    /// `report` is the first screen.
     async fn refresh(&self, admin: &Admin, mut report: Report) -> Result<(), Failure> {
         let mut keys = Keys::listen();
         let mut order = self.sort;
         loop {
             terminal::print(CLEAR_SCREEN)?;
             report.line(format!("sorted by {}; t traffic, i in, o out, r records, l lag, q quit", order.name()));
-            report.print(false)?;
+            let as_json = false;
+            report.print(as_json)?;
 
+            // A key cancels the pause or the pending query, and the next screen is then requested at once.
             let mut pause = Duration::from_secs(self.interval.into());
             report = loop {
                 let next = async {
@@ -145,9 +151,12 @@ impl Top {
 /// The rows of the list of brokers, and of each other list, on a screen of this height.
 fn fitting_rows(height: usize, brokers: usize) -> (usize, usize) {
     let lines = height.saturating_sub(OTHER_LINES);
+    // A single broker leaves three lists to share the lines: topics, clients and groups.
     if brokers < 2 {
         return (1, (lines / 3).max(1));
     }
+    // The brokers get a line each, up to half of the lines. The four other lists share the rest equally, and what the
+    // division leaves goes to the brokers.
     let lines = lines.saturating_sub(CLUSTER_LINES);
     let rows = (lines.saturating_sub(brokers.min(lines / 2)) / 4).max(1);
     (lines.saturating_sub(4 * rows).max(1), rows)
@@ -159,13 +168,17 @@ fn failed(error: &AdminError) -> Report {
     report
 }
 
+/// Queries every broker and builds one screen. `rows` is the value of `--rows`.
 async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report, AdminError> {
+    // For a number of brokers, this gives the rows of the list of brokers and those of each other list.
     let rows_for = |brokers: usize| match (rows, terminal::height()) {
         (Some(rows), _) => (rows.into(), rows.into()),
         (None, Some(height)) => fitting_rows(height, brokers),
         (None, None) => (usize::MAX, DEFAULT_ROWS),
     };
+    // The number of brokers is not known yet. One broker gives the longest lists, so the query requests enough.
     let (_, rows) = rows_for(1);
+    // A recording client collects its failed reads, and `read_by` makes the report name them.
     let admin = &admin.recording(&Unknowns::default());
     let query = ActivityQuery {
         load: activity::load::query(MIN_PARTITIONS_PER_BROKER.max(rows)),
@@ -174,7 +187,9 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
         lags: Some(Selection { limit: usize::MAX, ..Selection::default() }),
         ..ActivityQuery::default()
     };
+    // A report without `usage` comes from a broker whose version does not know this query.
     let mut reports = activity::ask_all(admin, &query, |report| report.usage.is_some()).await?;
+    // Each `combine` takes one section out of the brokers' reports and merges it.
     let topics = Vec::from_iter(activity::topics::combine(&mut reports).topics);
 
     let mut report = Report::new();
@@ -191,10 +206,12 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
     print_topics(&mut report, topics, order, rows);
     print_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
     print_groups(&mut report, reports, order, rows);
+    // This records a note for each broker that is down.
     activity::stopped::note(admin, "it is not listed").await;
     Ok(report.read_by(admin))
 }
 
+/// The first line: the time, and the rates summed over all topics.
 fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
     if reports.of_brokers.is_empty() {
         return "no broker reports its traffic".to_owned();
@@ -205,9 +222,10 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
     format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
 }
 
-/// The text for a single broker leaves its lines to the other lists.
+/// Adds the busiest brokers and partitions. With a single broker, only the JSON document has them, so that their lines
+/// go to the other lists.
 fn print_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usize, rows: usize) {
-    // Records are not counted by partition.
+    // Records are not counted by partition, so the incoming bytes stand in for them.
     let weight = |[bytes_in, bytes_out]: [f32; 2]| order.weight([bytes_in, bytes_out, bytes_in]);
     let is_cluster = loads.brokers.len() > 1;
 
@@ -247,6 +265,7 @@ fn print_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, orde
     report.set("topics", documents);
 }
 
+/// Adds the clients with the most traffic, without the cluster's own nodes.
 fn print_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, rows: usize) {
     clients.retain(|client| !is_own_node(client) && client.bytes_per_second() > 0.0);
     clients.shared_sort_by(|a, b| order.weight(b.rates).total_cmp(&order.weight(a.rates)));
@@ -270,7 +289,10 @@ fn print_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, ro
     report.set("clients", clients.iter().map(crate::clients::document).collect::<Vec<_>>());
 }
 
+/// Adds the groups that read the most records, or that have the largest lag.
 fn print_groups(report: &mut Report, reports: Reports, order: Order, rows: usize) {
+    // The brokers report a group once for each topic that it reads. `offsets` is its lag there, and `age_ms` is how
+    // long a record has waited for it.
     let mut by_id: BTreeMap<String, GroupLag> = BTreeMap::new();
     for in_topic in reports.of_brokers.into_values().flat_map(|report| report.lags) {
         let group = by_id.entry(in_topic.group).or_default();
@@ -279,6 +301,7 @@ fn print_groups(report: &mut Report, reports: Reports, order: Order, rows: usize
         group.offsets += in_topic.offsets;
         group.age_ms = group.age_ms.max(in_topic.age_ms);
     }
+
     let mut groups = Vec::from_iter(by_id);
     groups.shared_sort_by(|(_, a), (_, b)| match order {
         Order::Lag => b.offsets.cmp(&a.offsets),
@@ -289,6 +312,7 @@ fn print_groups(report: &mut Report, reports: Reports, order: Order, rows: usize
     let mut documents: Vec<Value> = Vec::new();
     for (id, GroupLag { members, rate, offsets, age_ms, .. }) in groups.into_iter().take(rows) {
         documents.push(json!({ "group": id, "members": members, "records_per_sec": rate, "lag": offsets }));
+        // A group counts as behind only when a record has waited for a minute.
         let behind = age_ms.filter(|ms| *ms >= GroupLag::BEHIND_MS).map_or_else(|| "-".to_owned(), format_duration);
         table.row([id, members.to_string(), format!("{rate:.1}"), offsets.to_string(), behind]);
     }

@@ -142,8 +142,11 @@ impl List {
             transactional_id_pattern: self.id_pattern,
         };
         let listed = admin.list_transactions(&filter).await?;
+        // These two note that the list may be incomplete: a coordinator's partition may have no leader, and brokers
+        // omit the ids that the caller's ACLs hide.
         activity::stopped::note_coordinators(admin, types::TRANSACTION_STATE, "transactions").await;
         crate::hidden::note(admin, security::ResourceType::TransactionalId).await;
+
         let mut report = Report::new();
         let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE"]);
         let mut rows = Vec::new();
@@ -206,6 +209,7 @@ impl Describe {
 }
 
 /// The transaction that begins at this offset, from the partition's producer state.
+/// `None` if no open transaction begins there.
 pub async fn beginning_at(
     admin: &Admin,
     partition: &TopicPartition,
@@ -217,6 +221,7 @@ pub async fn beginning_at(
     Ok(found.map(|producer| AbortTransaction {
         partition: partition.clone(),
         producer_id: producer.producer_id,
+        // DescribeProducers reports the epoch in 32 bits, but a transaction marker has 16.
         producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
         // A producer without any marker gets the first coordinator epoch.
         coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
@@ -225,29 +230,36 @@ pub async fn beginning_at(
 
 impl Abort {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let place = &self.partition;
+        let partition_key = &self.partition;
+        // The flags name either the producer or the start offset. The coordinator epoch -1 bypasses the broker's check
+        // of that epoch.
         let named = self.producer_id.zip(self.producer_epoch).map(|(producer_id, producer_epoch)| AbortTransaction {
-            partition: place.clone(),
+            partition: partition_key.clone(),
             producer_id,
             producer_epoch,
             coordinator_epoch: self.coordinator_epoch.unwrap_or(-1),
         });
         let abort = match (named, self.start_offset) {
             (Some(named), _) => Some(named),
-            (None, Some(offset)) => beginning_at(admin, place, offset).await?,
+            (None, Some(offset)) => beginning_at(admin, partition_key, offset).await?,
             (None, None) => None,
         };
         let Some(abort) = abort else {
             let offset = dash(self.start_offset);
             let hint = "`vltava transactions find-hanging` shows the start offsets";
-            return Err(Failure::new(format!("no open transaction starts at offset {offset} of {place}: {hint}")));
+            return Err(Failure::new(format!(
+                "no open transaction starts at offset {offset} of {partition_key}: {hint}"
+            )));
         };
+
         let mut report = Report::new();
         match admin.abort_transaction(&abort).await {
-            Ok(()) => report.line(format!("{place}: aborted the transaction of producer {}", abort.producer_id)),
-            Err(error) => report.fail("partition", place, &error),
+            Ok(()) => {
+                report.line(format!("{partition_key}: aborted the transaction of producer {}", abort.producer_id))
+            }
+            Err(error) => report.fail("partition", partition_key, &error),
         }
-        report.set("partition", json!({ "topic": *place.topic, "partition": place.partition }));
+        report.set("partition", json!({ "topic": *partition_key.topic, "partition": partition_key.partition }));
         report.set("producer_id", abort.producer_id);
         Ok(report)
     }
@@ -256,10 +268,14 @@ impl Abort {
 impl FindHanging {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
+        let include_internal = true;
         let topics = match self.topics.is_empty() {
             false => self.topics,
-            true => topics::named_or_all(admin, &[], true).await?.into_iter().map(|name| (name, None)).collect(),
+            true => {
+                topics::named_or_all(admin, &[], include_internal).await?.into_iter().map(|name| (name, None)).collect()
+            }
         };
+        // `None` selects all partitions of a topic. The closure gets the topics that cannot be described.
         let partitions = partitions_of(admin, &topics, &mut |topic, error| report.fail("topic", topic, &error)).await;
         let now_ms = Clock::system().now_ms();
         let (hanging, failed) = admin.find_hanging_transactions(partitions, now_ms, self.longer_than_ms).await?;
@@ -269,6 +285,7 @@ impl FindHanging {
                 report.fail("partition", key, &error);
             }
         }
+
         let mut table = Table::new(&["TOPIC", "PARTITION", "START OFFSET", "PRODUCER", "EPOCH", "LAST WRITTEN"]);
         for OpenTransaction { partition, producer } in &hanging {
             table.row([

@@ -29,6 +29,8 @@ pub(crate) fn print_unknown(report: &mut Report, notes: Vec<String>) {
 }
 
 /// Adds a topic's use to its document.
+/// The brokers know every use since `known_since_ms`. `observed_since_ms` differs only after a crash: since then, they
+/// know all uses but those just before it.
 pub(crate) fn add_to_document(document: &mut Value, topic: &TopicUsage) {
     document["bytes_in_per_sec"] = topic.rates[0].into();
     document["bytes_out_per_sec"] = topic.rates[1].into();
@@ -46,6 +48,7 @@ pub(crate) fn print_users(report: &mut Report, document: &mut Value, usage: &Usa
     add_to_document(document, topic);
     document["users"] = topic.users.iter().map(user_document).collect();
     document["omits_users"] = topic.omits_users.into();
+    // Dependents are what needs the topic even without traffic, such as a group or a connector.
     document["dependents"] = serde_json::to_value(&topic.dependents).unwrap_or_default();
 
     let mut table = Table::new(&["USER", "CLIENT ID", "ADDRESS", "LAST WRITE", "LAST READ"]);
@@ -53,6 +56,7 @@ pub(crate) fn print_users(report: &mut Report, document: &mut Value, usage: &Usa
         let [written, read] = [last.written_ms, last.read_ms].map(|at_ms| ago(at_ms, usage.now_ms));
         table.row([principal.clone(), client_id.clone(), host.clone(), written, read]);
     }
+    // The summary is printed instead of the table if that has no rows.
     report.table(&table, &topic.summary(usage.now_ms));
     if topic.omits_users {
         report.line("more clients have used the topic than the brokers remember");

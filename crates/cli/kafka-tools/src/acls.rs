@@ -149,6 +149,7 @@ impl Acls {
             (_, true) => self.remove(&admin, wanted, &mut printed).await,
             _ => self.list(&admin, &mut printed).await,
         };
+        // As in Kafka's tool, this error goes to standard output. `fail` sets the exit code to 1.
         if let Err(error) = done {
             printed.line(format!("Error while executing ACL command: {error}"));
             printed.fail();
@@ -160,9 +161,11 @@ impl Acls {
     fn check(&self) -> Result<(), Failure> {
         let role = self.producer || self.consumer;
         let named = [&self.allow_principal, &self.deny_principal, &self.allow_host, &self.deny_host];
+        // A consumer needs a topic and a group. Only `--producer` allows the cluster or a transactional id besides.
         let with_consumer = !self.topic.is_empty()
             && !self.group.is_empty()
             && (self.producer || !self.cluster && self.transactional_id.is_empty());
+        // Each rule is a condition that must hold, with the message for when it does not.
         let rules = [
             (
                 [self.add, self.remove, self.list].into_iter().filter(|is_given| *is_given).count() == 1,
@@ -185,11 +188,12 @@ impl Acls {
             ),
         ];
         match rules.into_iter().find(|(holds, _)| !holds) {
-            Some((_, words)) => Err(Failure::new(words)),
+            Some((_, message)) => Err(Failure::new(message)),
             None => Ok(()),
         }
     }
 
+    /// The resources that the flags name.
     fn about(&self) -> Vec<About> {
         let of = |kind, names: &[String]| {
             let about =
@@ -197,6 +201,7 @@ impl Acls {
             names.iter().map(about).collect::<Vec<_>>()
         };
         let mut all = of(AclResourceType::Topic, &self.topic);
+        // The cluster has one fixed name, so `--cluster` counts only with the literal pattern type.
         if self.resource_pattern_type == Pattern::Literal && self.cluster {
             all.push(the_cluster());
         }
@@ -207,6 +212,7 @@ impl Acls {
         all
     }
 
+    /// An entry for each combination of principal, host and operation. Without a host flag, the host is `*`.
     fn entries(&self, operations: &[Granted]) -> Result<Vec<Entry>, Failure> {
         let mut entries = Vec::new();
         let sides = [
@@ -234,6 +240,7 @@ impl Acls {
     }
 
     /// The ACLs to add or remove.
+    /// A resource without entries stands for all of its ACLs, which only `--remove` accepts.
     fn wanted(&self) -> Result<Entries, Failure> {
         use AclOperation::*;
         let about = self.about();
@@ -257,14 +264,15 @@ impl Acls {
             wanted.extend(about.iter().map(|about| (about.clone(), entries.clone())));
         }
 
+        // `--producer` and `--consumer` stand for these operations on the named resources of each type.
         let producer: &[(AclResourceType, &[AclOperation])] = &[
             (AclResourceType::Topic, &[Write, Describe, Create]),
             (AclResourceType::TransactionalId, &[Write, Describe]),
         ];
         let consumer: &[(AclResourceType, &[AclOperation])] =
             &[(AclResourceType::Topic, &[Read, Describe]), (AclResourceType::Group, &[Read])];
-        for (role, needs) in [(self.producer, producer), (self.consumer, consumer)] {
-            for (kind, operations) in needs.iter().filter(|_| role) {
+        for (is_given, needs) in [(self.producer, producer), (self.consumer, consumer)] {
+            for (kind, operations) in needs.iter().filter(|_| is_given) {
                 let granted: Vec<Granted> = operations.iter().copied().map(Granted::One).collect();
                 for about in about.iter().filter(|about| about.kind == *kind) {
                     wanted.entry(about.clone()).or_default().extend(self.entries(&granted)?);
@@ -287,6 +295,7 @@ impl Acls {
         Ok(wanted)
     }
 
+    /// Deletes the ACLs of each resource, after a confirmation unless `--force` is given.
     async fn remove(&self, admin: &Admin, wanted: Entries, printed: &mut Printed) -> Result<(), Failure> {
         for (about, entries) in wanted {
             let question = match entries.is_empty() {
@@ -310,6 +319,7 @@ impl Acls {
         Ok(())
     }
 
+    /// Prints the ACLs of the named resources, or of all. With `--principal`, it prints a section for each principal.
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let about = self.about();
         let filters = match about.is_empty() {
@@ -337,6 +347,7 @@ impl Acls {
     }
 }
 
+/// Creates the ACLs that do not exist yet, and reports those that do.
 async fn add(admin: &Admin, wanted: Entries, printed: &mut Printed) -> Result<(), Failure> {
     for (about, mut entries) in wanted {
         let present = found(admin, &filter(&about, None)).await?.remove(&about).unwrap_or_default();
@@ -375,6 +386,7 @@ fn principal_of(text: &str) -> Result<String, Failure> {
     }
 }
 
+/// Fails if an entry has an operation that does not apply to this type of resource.
 fn check_operations(about: &About, entries: &[Entry]) -> Result<(), Failure> {
     let valid = about.kind.operations();
     let is_valid = |entry: &Entry| match entry.operation {
@@ -389,6 +401,7 @@ fn check_operations(about: &About, entries: &[Entry]) -> Result<(), Failure> {
     Err(Failure::new(format!("ResourceType {kind} only supports operations [{}]", names.join(", "))))
 }
 
+/// The filter for one entry of a resource, or with `None` for all of its entries.
 fn filter(about: &About, entry: Option<Entry>) -> AclFilter {
     let pattern = match about.pattern {
         Pattern::Any => PatternFilter::Any,
@@ -407,6 +420,7 @@ fn filter(about: &About, entry: Option<Entry>) -> AclFilter {
     }
 }
 
+/// The cluster's ACLs that match the filter, grouped by resource.
 async fn found(admin: &Admin, filter: &AclFilter) -> Result<Entries, Failure> {
     let mut entries = Entries::new();
     let acls = admin.describe_acls(filter).await.map_err(|error| Failure::new(exception(&error)))?;
@@ -435,6 +449,7 @@ fn print_result(all: &Entries, printed: &mut Printed) {
 }
 
 /// Asks before something is removed. What was printed so far comes first.
+/// Returns true if the reply is `y`.
 fn confirmed(question: &str, printed: &mut Printed) -> Result<bool, Failure> {
     std::mem::take(printed).print()?;
     terminal::print(&format!("{question}\n"))?;

@@ -107,12 +107,15 @@ fn parse(
         terminal::print(&format!("{KAFKA_VERSION}\n")).map_err(|error| Failure::from(error).report())?;
         return Err(ExitCode::SUCCESS);
     }
+    // Building adds clap's own flags, such as `--help`, so that `with_two_hyphens` knows them too.
     command.build();
     let arguments = with_two_hyphens(&command, arguments);
+    // The warnings for deprecated flag names are found in the raw arguments, because clap resolves aliases.
     let renamed = deprecated::warnings(name, &arguments);
     let words = std::iter::once(OsString::from(name)).chain(arguments);
     let parsed = command.try_get_matches_from_mut(words).and_then(|matches| take(&matches));
     parsed.map_err(|error| {
+        // clap reports a request for the help as an error too, but one for standard output.
         let code = if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         // If the output is closed, the error cannot be reported either.
         let _ = error.print();
@@ -126,18 +129,20 @@ fn parse(
 
 /// `-topic` is `--topic`, as long as the tool has such a flag.
 fn with_two_hyphens(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
-    let mut open = true;
+    let mut is_before_separator = true;
     let known = |name: &str| {
         let all = std::iter::once(command).chain(command.get_subcommands());
         all.flat_map(Command::get_arguments).any(|argument| argument.get_long() == Some(name))
     };
     let corrected = arguments.into_iter().map(|argument| {
         let Some(text) = argument.to_str() else { return argument };
-        open &= text != "--";
+        // Nothing after `--` is a flag.
+        is_before_separator &= text != "--";
+        // A single letter is a short flag, and keeps its one hyphen.
         let name = text.strip_prefix('-').filter(|rest| !rest.starts_with('-') && rest.len() > 1);
         let name = name.map(|rest| rest.split('=').next().unwrap_or(rest));
         match name {
-            Some(name) if open && known(name) => OsString::from(format!("-{text}")),
+            Some(name) if is_before_separator && known(name) => OsString::from(format!("-{text}")),
             _ => argument,
         }
     });

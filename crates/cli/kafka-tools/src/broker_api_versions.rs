@@ -23,6 +23,7 @@ impl BrokerApiVersions {
     }
 }
 
+/// Prints each node with the versions of its APIs, or with the error of its ApiVersions request.
 pub(super) async fn describe(admin: &Admin) -> Result<Printed, Failure> {
     let nodes = admin.nodes().await?;
     let mut versions = admin.api_versions().await?;
@@ -30,7 +31,7 @@ pub(super) async fn describe(admin: &Admin) -> Result<Printed, Failure> {
     for node in nodes {
         let title = title(&node);
         match versions.remove(&node.id) {
-            Some(Ok(spoken)) => printed.line(format!("{title} -> {}", apis(&spoken))),
+            Some(Ok(supported)) => printed.line(format!("{title} -> {}", apis(&supported))),
             Some(Err(error)) => printed.line(format!("{title} -> ERROR: {}", message(&error))),
             None => {}
         }
@@ -44,18 +45,21 @@ fn title(node: &Node) -> String {
     format!("{} (id: {} rack: {rack} isFenced: false)", node.address(), node.id)
 }
 
-fn apis(spoken: &NodeApiVersions) -> String {
-    let unserved = Api::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
+/// A node's APIs in the format of Kafka's tool, ordered by their keys.
+fn apis(supported: &NodeApiVersions) -> String {
+    // Each of Kafka's broker APIs starts as unsupported, and the node's own versions replace its line.
+    let broker_apis = Api::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
     let mut lines: BTreeMap<i16, String> =
-        unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
-    for (&api, versions) in &spoken.versions {
+        broker_apis.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
+    for (&api, versions) in &supported.versions {
         let range = match (versions.start(), versions.end()) {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first} to {last}"),
         };
         let name = NodeApiVersions::api_name(api).unwrap_or("UNKNOWN");
-        let line = match (Api::from_code(api), spoken.usable(api)) {
-            // The broker does not advertise it to Apache Kafka's tool.
+        // The usable version is the highest that both the node and this client support.
+        let line = match (Api::from_code(api), supported.usable(api)) {
+            // The broker does not advertise Vltava's own APIs to Apache Kafka's tool, so they are left out here too.
             (Some(key), _) if key.is_vltava_only() => continue,
             (None, _) => format!("{name}({api}): {range}"),
             (Some(_), Some(usable)) => format!("{name}({api}): {range} [usable: {usable}]"),

@@ -67,6 +67,7 @@ impl ClientMetrics {
         Ok(printed)
     }
 
+    /// Checks which flags go together.
     fn check(&self) -> Result<(), &'static str> {
         if [self.alter, self.delete, self.describe, self.list].into_iter().filter(|is_given| *is_given).count() != 1 {
             Err("Command must include exactly one action: --alter, --delete, --describe or --list.")
@@ -74,6 +75,7 @@ impl ClientMetrics {
             Err("--alter needs either --name or --generate-name.")
         } else if self.delete && self.name.is_none() {
             Err("--delete needs --name.")
+        // `plain` turns a duration with a unit into the milliseconds of `interval.ms`.
         } else if self
             .interval
             .as_ref()
@@ -85,6 +87,7 @@ impl ClientMetrics {
         }
     }
 
+    /// The changes for the keys whose flags are given. An empty value resets its key, and `--delete` resets all three.
     fn changes(&self) -> Vec<ConfigChange> {
         let values = [self.interval.as_slice(), self.patterns.as_slice(), self.metrics.as_slice()];
         let named = KEYS.into_iter().zip(values).filter(|(_, values)| self.delete || !values.is_empty());
@@ -95,6 +98,7 @@ impl ClientMetrics {
         changes.collect()
     }
 
+    /// Alters or deletes a subscription. Only `--generate-name` comes without a name.
     async fn change(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let name = self.name.clone().unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string());
         let resource = ConfigResource::new(KIND, name.as_str());
@@ -105,6 +109,7 @@ impl ClientMetrics {
         Ok(())
     }
 
+    /// Lists the subscriptions' names, or describes them.
     async fn show(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let mut resources = admin.list_config_resources([KIND]).await?;
         if self.list {
@@ -129,6 +134,7 @@ impl ClientMetrics {
             printed.line(format!("Client metrics configs for {} are:", resource.name));
             let options = DescribeConfigs { synonyms: false, documentation: false };
             for outcome in admin.describe_configs([resource], options).await.into_values() {
+                // Kafka's tool prints the keys in the order of a Java hash map with the default capacity.
                 let entries = java::in_hash_order(outcome?, java::ANY_SIZE, |entry| java::string_hash(&entry.name));
                 for entry in entries {
                     printed.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("null")));

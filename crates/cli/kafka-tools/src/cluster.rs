@@ -49,7 +49,8 @@ impl Cluster {
         let mut printed = Printed::new();
         match self.verb {
             Verb::ClusterId => {
-                let id = admin.describe_cluster(false).await?.cluster_id;
+                let include_fenced = false;
+                let id = admin.describe_cluster(include_fenced).await?.cluster_id;
                 printed.line(format!("Cluster ID: {id}"));
             }
             Verb::Unregister { id } => match admin.unregister_broker(id).await {
@@ -72,6 +73,7 @@ impl Cluster {
     }
 }
 
+/// Removes a controller's registration. Fails if it has none.
 pub(super) async fn unregister_controller(admin: &Admin, id: i32) -> Result<(), Failure> {
     match admin.unregister_controller(id).await {
         Ok(true) => Ok(()),
@@ -83,13 +85,15 @@ pub(super) async fn unregister_controller(admin: &Admin, id: i32) -> Result<(), 
     }
 }
 
-async fn endpoints(admin: &Admin, fenced: bool, printed: &mut Printed) -> Result<(), Failure> {
+/// Prints the brokers, or with `--bootstrap-controller` the controllers, in the columns of Kafka's tool.
+async fn endpoints(admin: &Admin, include_fenced: bool, printed: &mut Printed) -> Result<(), Failure> {
     let controllers = admin.is_for_controllers();
-    if controllers && fenced {
+    if controllers && include_fenced {
         let words = "The option --include-fenced-brokers is only supported with --bootstrap-server option";
         return Err(Failure::new(words));
     }
-    let nodes = admin.describe_cluster(fenced).await?.nodes;
+
+    let nodes = admin.describe_cluster(include_fenced).await?.nodes;
     let host_width = nodes.iter().map(|node| node.node.host.len()).max().unwrap_or(100);
     let rack_width = nodes.iter().filter_map(|node| node.node.rack.as_ref()).map(String::len).max().unwrap_or(10);
     let mut line = |cells: [&str; 6]| {

@@ -138,6 +138,7 @@ impl Configs {
         Ok(printed)
     }
 
+    /// Validates the flags, and finds the entity that they address.
     fn subject(&self) -> Result<Subject, Failure> {
         let flags = [
             ("topics", &self.topic),
@@ -156,9 +157,11 @@ impl Configs {
             ("ips", self.ip_defaults),
         ];
 
+        // An entity is named either with `--entity-type` and `--entity-name`, or with a flag of its own such as
+        // `--topic`. Both become a type and a name, and the empty name is the type's default entity.
         let mut types: Vec<&str> = self.entity_type.iter().map(String::as_str).collect();
         let mut names: Vec<String> = self.entity_name.clone();
-        let general = !types.is_empty() || !names.is_empty();
+        let has_general_flags = !types.is_empty() || !names.is_empty();
         for (kind, name) in flags.into_iter().filter_map(|(kind, name)| Some((kind, name.clone()?))) {
             types.push(kind);
             names.push(name);
@@ -168,7 +171,7 @@ impl Configs {
             names.push(String::new());
         }
 
-        if general && types.len() > self.entity_type.len() {
+        if has_general_flags && types.len() > self.entity_type.len() {
             let words = "--entity-{type,name,default} should not be used in conjunction with specific entity flags";
             return Err(Failure::new(words));
         }
@@ -177,6 +180,7 @@ impl Configs {
         };
 
         self.check_changes()?;
+        // The owner of quotas is a user, a client id, both of them, or an IP address.
         if let Some(owner) = quotas::Owner::of(&types, &names)? {
             return Ok(Subject::Quotas(owner));
         }
@@ -198,6 +202,7 @@ impl Configs {
         Ok(Subject::Settings(entity))
     }
 
+    /// Checks that a broker's name is an id, and that `--alter` names an entity.
     fn check(&self, entity: &Entity) -> Result<(), Failure> {
         let numbered = matches!(entity.kind, ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger);
         if let Some(name) = entity.name.as_deref().filter(|name| numbered && !name.is_empty())
@@ -217,6 +222,7 @@ impl Configs {
         Ok(())
     }
 
+    /// Checks that changes are given with `--alter`, and only with it.
     fn check_changes(&self) -> Result<(), Failure> {
         let changes = self.add_config.is_some() || self.add_config_file.is_some() || !self.delete_config.is_empty();
         if self.alter != changes {
@@ -239,6 +245,7 @@ impl Configs {
             outcome.map_err(|error| failed(&error))?;
         }
         if entity.kind == ConfigResourceKind::Topic {
+            // An owner manages a topic from a document, with `vltava apply`. This warns that it will undo the change.
             ownership::warn(admin, ownership::TOPIC, vec![name.to_owned()]).await;
         }
         printed.line(match name {
@@ -248,14 +255,16 @@ impl Configs {
         Ok(())
     }
 
+    /// The keys that the flags set, with their values, and the keys that they delete.
     fn added_and_deleted(&self) -> Result<quotas::Changes, Failure> {
         let added = match (&self.add_config, &self.add_config_file) {
             (Some(text), _) => added_configs(text).map_err(Failure::new)?,
             (None, Some(file)) => properties(file)?.into_iter().collect(),
             (None, None) => BTreeMap::new(),
         };
+        // `all_plain` turns values with a unit, such as `7d`, into the numbers that the broker expects.
         let added: BTreeMap<String, String> = config::units::all_plain(added).into_iter().collect();
-        // Vltava's loggers are module paths, such as `broker::fetchers`.
+        // Vltava's loggers are module paths, such as `broker::fetchers`, so their names may have colons.
         let names_loggers =
             self.broker_logger.is_some() || self.entity_type.iter().any(|kind| kind == "broker-loggers");
         let punctuation = if names_loggers { "._-:" } else { "._-" };
@@ -278,6 +287,7 @@ impl Configs {
         Ok(changes)
     }
 
+    /// Prints the configuration of the named entity, or of every entity of its type.
     async fn describe(&self, admin: &Admin, entity: &Entity, printed: &mut Printed) -> Result<(), Failure> {
         let names = match &entity.name {
             Some(name) => {
@@ -316,12 +326,15 @@ fn failed(error: &AdminError) -> Failure {
     Failure::new(message(error))
 }
 
+/// The names of all entities of this type.
 async fn all_names(admin: &Admin, entity: &Entity) -> Result<Vec<String>, Failure> {
     Ok(match entity.kind {
         ConfigResourceKind::Topic => {
+            // `texts` gives the order of a Java hash map, in which Kafka's tool prints them.
             java::texts(admin.list_topics().await?.into_iter().map(|topic| topic.name).collect())
         }
         ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => {
+            // The empty name stands for the cluster-wide defaults.
             let nodes = admin.nodes().await?.into_iter().map(|node| node.id.to_string());
             nodes.chain([String::new()]).collect()
         }
@@ -330,6 +343,7 @@ async fn all_names(admin: &Admin, entity: &Entity) -> Result<Vec<String>, Failur
             listed.into_iter().map(|resource| resource.name).collect()
         }
         ConfigResourceKind::Group => {
+            // A group can exist without a configuration, and a configuration without its group.
             let mut names: Vec<String> = admin
                 .list_groups(&GroupFilter::default())
                 .await?
@@ -346,6 +360,7 @@ async fn all_names(admin: &Admin, entity: &Entity) -> Result<Vec<String>, Failur
     })
 }
 
+/// Whether an entity of this name exists. Brokers are not looked up, and always count as existing.
 async fn exists(admin: &Admin, entity: &Entity, name: &str) -> Result<bool, Failure> {
     match entity.kind {
         ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => Ok(true),
@@ -366,6 +381,7 @@ fn is_own(entry: &ConfigEntry, kind: ConfigResourceKind, name: &str) -> bool {
     entry.source == own
 }
 
+/// One key as Kafka's tool prints it. The synonyms are its values from each source, in the order of their precedence.
 fn line(entry: &ConfigEntry) -> String {
     let null = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms = entry.synonyms.iter();
@@ -385,12 +401,13 @@ fn line(entry: &ConfigEntry) -> String {
 fn added_configs(text: &str) -> Result<BTreeMap<String, String>, String> {
     let wrong = || "Invalid entity config: all configs to be added must be in the format \"key=val\".".to_owned();
     let mut pairs: Vec<String> = vec![String::new()];
-    let mut inside = false;
+    let mut is_in_brackets = false;
     for character in text.chars() {
         match character {
-            '[' => inside = true,
-            ']' => inside = false,
-            ',' if !inside => pairs.push(String::new()),
+            '[' => is_in_brackets = true,
+            ']' => is_in_brackets = false,
+            ',' if !is_in_brackets => pairs.push(String::new()),
+            // `pairs` starts with one element, so the fallback is never used.
             other => pairs.iter_mut().last().unwrap_or(&mut String::new()).push(other),
         }
     }

@@ -17,7 +17,10 @@ pub(crate) const TOOLS: &[Tool] = &[
         name: "connect-distributed",
         command: || arguments::command::<Distributed>("connect-distributed"),
         run: |words| match arguments::read::<Distributed>("connect-distributed", words) {
-            Ok(Distributed { worker }) => worker.run(false).unwrap_or_else(Failure::report),
+            Ok(Distributed { worker }) => {
+                let standalone = false;
+                worker.run(standalone).unwrap_or_else(Failure::report)
+            }
             Err(code) => code,
         },
     },
@@ -25,7 +28,10 @@ pub(crate) const TOOLS: &[Tool] = &[
         name: "connect-standalone",
         command: || arguments::command::<Standalone>("connect-standalone"),
         run: |words| match arguments::read::<Standalone>("connect-standalone", words) {
-            Ok(Standalone { worker }) => worker.run(true).unwrap_or_else(Failure::report),
+            Ok(Standalone { worker }) => {
+                let standalone = true;
+                worker.run(standalone).unwrap_or_else(Failure::report)
+            }
             Err(code) => code,
         },
     },
@@ -65,9 +71,11 @@ struct Worker {
 }
 
 impl Worker {
+    /// Runs the worker in this process, or with `--daemon` starts the same tool again in the background.
     fn run(self, standalone: bool) -> Result<ExitCode, Failure> {
         if !self.daemon {
-            return Serve::of(self.file, standalone, self.connectors).run(false);
+            let as_json = false;
+            return Serve::of(self.file, standalone, self.connectors).run(as_json);
         }
         let (tool, output) = match standalone {
             true => ("connect-standalone", "connectStandalone.out"),
@@ -93,6 +101,7 @@ struct MirrorMaker {
 }
 
 impl MirrorMaker {
+    /// Runs MirrorMaker in this process, or with `--daemon` starts the same tool again in the background.
     fn run(self) -> Result<ExitCode, Failure> {
         if !self.daemon {
             return mirror::run(&self.file, &self.clusters);

@@ -33,6 +33,7 @@ impl ConnectInternalTopics {
         let config = distributed_config(worker_config)?;
         let admin = Admin::new(AdminConfig::new(config.client().clone()))?;
         let mut printed = Printed::new();
+        // The topics' definitions depend on the number of brokers.
         for topic in config.internal_topics(admin.nodes().await.map_err(failure)?.len()) {
             for (name, result) in admin.create_topics([topic], Execution::Apply).await {
                 match result {

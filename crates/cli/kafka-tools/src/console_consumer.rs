@@ -72,27 +72,31 @@ impl ConsoleConsumer {
         let config = self.config()?;
         // A group commits its offsets unless that was turned off, and then only for the records that were printed.
         let commits = config.auto_commit && self.partition.is_none();
+        // So `reading::run` commits, and the consumer's own auto commit stays off.
         let mut consumer = Consumer::new(ConsumerConfig { auto_commit: false, ..config })?;
         warn_while_unreachable(consumer.admin());
         self.begin(&mut consumer)?;
+        // A negative `--timeout-ms` means no timeout.
         let ends = Ends {
             count: self.max_messages,
             idle: self.timeout_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
             ..Ends::default()
         };
+
         let skips = self.skip_message_on_error;
         let outcome = reading::run(consumer, ends, commits, async move |record, output| {
+            // After an error, the output is cut back to this length, so that no part of the record is printed.
             let before = output.len();
             match formatter.print(record, output) {
                 Ok(()) => Ok(()),
-                Err(words) if skips => {
+                Err(reason) if skips => {
                     output.truncate(before);
-                    terminal::error(&format!("Error processing message, skipping this message: {words}"));
+                    terminal::error(&format!("Error processing message, skipping this message: {reason}"));
                     Ok(())
                 }
-                Err(words) => {
+                Err(reason) => {
                     output.truncate(before);
-                    Err(Failure::new(words))
+                    Err(Failure::new(reason))
                 }
             }
         })
@@ -100,6 +104,7 @@ impl ConsoleConsumer {
         Ok(summary(outcome, self.enable_systest_events))
     }
 
+    /// Subscribes to the topics, or with `--partition` assigns that partition and seeks to the start offset.
     fn begin(&self, consumer: &mut Consumer) -> Result<(), Failure> {
         let (Some(topic), Some(number)) = (&self.topic, self.partition) else {
             match (&self.topic, &self.include) {
@@ -109,6 +114,7 @@ impl ConsoleConsumer {
             }
             return Ok(());
         };
+
         let partition = TopicPartition::new(topic.as_str(), number);
         consumer.assign([partition.clone()])?;
         let word = self.offset.as_deref().map(str::to_ascii_lowercase);
@@ -128,14 +134,19 @@ impl ConsoleConsumer {
         Ok(())
     }
 
+    /// The consumer's configuration: the file, then `--command-property`, then the flags and the defaults of Kafka's
+    /// tool.
     fn config(&self) -> Result<ConsumerConfig, Failure> {
-        let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
-        let mut pairs = where_to.pairs()?;
+        let no_controller = None;
+        let connection = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone());
+        let mut pairs = connection.pairs()?;
         for (key, value) in &self.command_property {
+            // `--bootstrap-server` takes precedence.
             if key != "bootstrap.servers" {
                 set(&mut pairs, key, value);
             }
         }
+        // Without a login in the properties, this adds that of the JAAS file that `KAFKA_OPTS` names.
         login_file::add_to_client(&mut pairs)?;
 
         let given = |pairs: &[(String, String)], key: &str| {
@@ -153,6 +164,7 @@ impl ConsoleConsumer {
         if let Some(level) = &self.isolation_level {
             set(&mut pairs, "isolation.level", level);
         }
+        // `vltava` is the default client id of all commands, and this tool has its own.
         pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
         default(&mut pairs, "client.id", "console-consumer");
 
@@ -172,7 +184,7 @@ impl ConsoleConsumer {
             }
         }
 
-        let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
+        let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connection.explain(&error))?;
         for warning in warnings.iter() {
             terminal::warn(&warning.to_string());
         }
@@ -203,6 +215,7 @@ pub(super) struct Formatting {
 }
 
 impl Formatting {
+    /// The selected formatter. `--formatter-property` overrides the file, and the deserializer flags override both.
     pub(super) fn formatter(&self) -> Result<Formatter, Failure> {
         let mut properties = match &self.formatter_config {
             Some(file) => properties(file)?,
@@ -228,6 +241,7 @@ pub(super) fn summary(outcome: Outcome, enable_systest_events: bool) -> Printed 
     if outcome.idle {
         printed.error("No record arrived within --timeout-ms");
     }
+    // The reader of standard output has closed it, or has taken nothing more after Ctrl-C.
     if outcome.unread {
         printed.error("Unable to write to standard out, closing consumer.");
     }

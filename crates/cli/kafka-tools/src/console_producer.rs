@@ -98,20 +98,25 @@ impl ConsoleProducer {
         }
 
         let format = self.format()?;
-        let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
-        let mut pairs = self.pairs(where_to.pairs()?);
+        let no_controller = None;
+        let connection = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone());
+        let mut pairs = self.pairs(connection.pairs()?);
+        // Without a login in the properties, this adds that of the JAAS file that `KAFKA_OPTS` names.
         login_file::add_to_client(&mut pairs)?;
-        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
+        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connection.explain(&error))?;
         for warning in warnings.iter() {
             terminal::warn(&warning.to_string());
         }
 
         let max_request_size = config.max_request_size;
-        let mut sending = Sending::new(config, self.topic.clone(), true)?;
+        let waits_for_missing_topic = true;
+        let mut sending = Sending::new(config, self.topic.clone(), waits_for_missing_topic)?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, None, max_request_size)?;
+        let no_blank_warning = None;
+        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, no_blank_warning, max_request_size)?;
         let mut stop = Stop::new()?;
 
+        // The loop yields the failure that has ended it, or `None` at the end of the input and after a stop signal.
         let failed = loop {
             let line = tokio::select! {
                 biased;
@@ -120,12 +125,15 @@ impl ConsoleProducer {
             };
             let Some(line) = line else { break None };
 
+            // The outer error is that of reading the line, and the inner one that of parsing it. A line that is too
+            // long fails like a rejected record, and the other errors end the tool.
             let sent = match line.map(|line| format.record(&line.bytes, line.number)) {
                 Ok(Ok(record)) => sending.send(&record, &mut stop).await,
-                Err(Unread::TooLong(words)) => Err(Failure::new(words)),
-                Ok(Err(words)) | Err(Unread::Failed(words)) => break Some(Failure::new(words)),
+                Err(Unread::TooLong(reason)) => Err(Failure::new(reason)),
+                Ok(Err(reason)) | Err(Unread::Failed(reason)) => break Some(Failure::new(reason)),
             };
             // Without --sync, a record that fails does not stop the others, as in Kafka's tool.
+            // With it, `settle` waits for the record's acknowledgement.
             let settled = match (sent, self.sync) {
                 (Ok(()), true) => sending.settle(&mut stop).await,
                 (outcome, _) => outcome,
@@ -137,6 +145,7 @@ impl ConsoleProducer {
             }
         };
 
+        // This waits for the records in flight, also after a failure. Their count is not printed.
         let (_, settled) = sending.end(&mut stop).await;
         match failed {
             Some(failure) => Err(failure),
@@ -144,14 +153,18 @@ impl ConsoleProducer {
         }
     }
 
+    /// The producer's properties: those of the file, then `--command-property`, then the flags. `--bootstrap-server` is
+    /// never overridden.
     fn pairs(&self, mut pairs: Vec<(String, String)>) -> Vec<(String, String)> {
         for (key, value) in &self.command_property {
             if key != "bootstrap.servers" {
                 set(&mut pairs, key, value);
             }
         }
+        // `vltava` is the default client id of all commands, and this tool has its own.
         pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
         default(&mut pairs, "client.id", "console-producer");
+
         let batch = self.batch_size.as_ref().or(self.max_partition_memory_bytes.as_ref());
         let flags = [
             ("compression.type", self.compression_codec.as_ref()),
@@ -174,6 +187,7 @@ impl ConsoleProducer {
         pairs
     }
 
+    /// How a line is split into headers, key and value. `--reader-property` overrides the file.
     fn format(&self) -> Result<LineFormat, Failure> {
         let mut properties = match &self.reader_config {
             Some(file) => properties(file)?,
@@ -182,18 +196,20 @@ impl ConsoleProducer {
         for (key, value) in self.reader_property.iter() {
             set(&mut properties, key, value);
         }
+
         let mut format = LineFormat::default();
         for (key, value) in properties {
-            let yes = value.trim().eq_ignore_ascii_case("true");
+            let is_true = value.trim().eq_ignore_ascii_case("true");
             match key.as_str() {
-                "parse.key" => format.key = yes,
+                "parse.key" => format.key = is_true,
                 "key.separator" => format.key_separator = value,
-                "parse.headers" => format.headers = yes,
+                "parse.headers" => format.headers = is_true,
                 "headers.delimiter" => format.headers_delimiter = value,
                 "headers.separator" => format.headers_separator = value,
                 "headers.key.separator" => format.headers_key_separator = value,
-                "ignore.error" => format.ignore_error = yes,
+                "ignore.error" => format.ignore_error = is_true,
                 "null.marker" => format.null_marker = Some(value),
+                // Kafka's line reader has this property, but here `--topic` decides.
                 "topic" => {}
                 other => terminal::warn(&format!("unknown --reader-property {other}")),
             }

@@ -60,6 +60,7 @@ pub(crate) struct ConsoleShareConsumer {
 impl ConsoleShareConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let formatter = self.formatting.formatter()?.for_standard_output();
+        // A negative count or timeout means no limit.
         let count = self.max_messages.and_then(|count| u64::try_from(count).ok());
         let mut pairs = properties(&self.bootstrap_server, self.command_config.clone(), &self.command_property)?;
         if let (Some(group), Some(other)) = (self.group.as_deref(), pairs::value(&pairs, "group.id"))
@@ -71,6 +72,7 @@ impl ConsoleShareConsumer {
         default(&mut pairs, "group.id", self.group.as_deref().unwrap_or(DEFAULT_ID));
         default(&mut pairs, "client.id", DEFAULT_ID);
         if count.is_some() {
+            // In this mode, a fetch acquires no more records than it requests, instead of whole batches.
             default(&mut pairs, "share.acquire.mode", "record_limit");
         }
 
@@ -78,10 +80,13 @@ impl ConsoleShareConsumer {
         consumer.subscribe([&self.topic]);
 
         let timeout = self.timeout_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
+        // `sharing::run` calls `is_idle` after each empty poll, and ends if it returns true. It acknowledges each
+        // record as `print` says.
         let is_idle = async |_: &ShareConsumer, idle: Duration| Ok(timeout.is_some_and(|timeout| idle >= timeout));
         let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
             let before = output.len();
             let printed = formatter.print_delivery(record, Some(record.delivery_count()), output);
+            // After an error, no part of the record stays in the output.
             match printed.inspect_err(|_| output.truncate(before)) {
                 Ok(()) if self.reject => Ok(Acknowledgement::Reject),
                 Ok(()) if self.release => Ok(Acknowledgement::Release),
@@ -99,11 +104,13 @@ impl ConsoleShareConsumer {
 
 /// The properties of `--command-config` and `--command-property`, without a default client id.
 pub(super) fn properties(server: &str, file: Option<PathBuf>, more: &[(String, String)]) -> Result<Pairs, Failure> {
-    let mut pairs = connect(Some(server.to_owned()), None, file).pairs()?;
+    let no_controller = None;
+    let mut pairs = connect(Some(server.to_owned()), no_controller, file).pairs()?;
     pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
     for (key, value) in more.iter().filter(|(key, _)| key != "bootstrap.servers") {
         set(&mut pairs, key, value);
     }
+    // Without a login in the properties, this adds that of the JAAS file that `KAFKA_OPTS` names.
     login_file::add_to_client(&mut pairs)?;
     Ok(pairs)
 }

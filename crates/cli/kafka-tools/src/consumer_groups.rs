@@ -135,6 +135,7 @@ impl ConsumerGroups {
             });
             return Ok(printed);
         }
+
         let actions = [self.list, self.describe, self.delete, self.reset_offsets, self.delete_offsets];
         if actions.into_iter().filter(|action| *action).count() != 1 {
             return Err(Failure::new(ONE_ACTION));
@@ -142,6 +143,7 @@ impl ConsumerGroups {
         if !self.list && self.group.is_empty() && !self.all_groups {
             return Err(Failure::new("Option takes one of these options: --all-groups, --group"));
         }
+
         let mut connect = self.bootstrap.connect();
         connect.timeout_ms = Some(self.timeout);
         let admin = connect.admin()?;
@@ -158,9 +160,9 @@ impl ConsumerGroups {
         };
         match done {
             Ok(()) => {}
-            Err(Trouble::Call(words)) => return Err(Failure::new(words)),
-            Err(Trouble::Cluster(words)) => {
-                complain(&mut printed, &format!("Executing consumer group command failed due to {words}"));
+            Err(Trouble::Call(reason)) => return Err(Failure::new(reason)),
+            Err(Trouble::Cluster(reason)) => {
+                complain(&mut printed, &format!("Executing consumer group command failed due to {reason}"));
             }
         }
         Ok(printed)
@@ -174,6 +176,7 @@ impl ConsumerGroups {
         }
     }
 
+    /// Prints the groups' ids. With `--state` or `--type`, it prints a table with those columns.
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
         let filter = GroupFilter {
             states: states(self.state.as_deref().unwrap_or_default())?,
@@ -182,6 +185,7 @@ impl ConsumerGroups {
         };
         let mut groups = listed(admin, &filter).await?;
         for group in groups.iter_mut() {
+            // `name` escapes control characters on a terminal, and leaves the id unchanged for a script.
             group.group_id = terminal::name(&group.group_id);
         }
         if self.state.is_none() && self.r#type.is_none() {
@@ -190,6 +194,8 @@ impl ConsumerGroups {
             }
             return Ok(());
         }
+
+        // The widths are those of Kafka's tool.
         let width = groups.iter().map(|group| group.group_id.len()).max().unwrap_or(0).max(15) + 10;
         let line = |group: &str, kind: &str, state: &str| {
             let kind = if self.r#type.is_some() { format!(" {kind:<20}") } else { String::new() };
@@ -203,10 +209,12 @@ impl ConsumerGroups {
         Ok(())
     }
 
+    /// Deletes the groups. One that cannot be deleted is reported in the output, and is no error.
     async fn delete(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
         let names = self.groups(admin).await?;
         let outcomes = admin.delete_groups(names).await;
         let quoted = |groups: Vec<&String>| {
+            // `texts` gives the order of a Java hash map, in which Kafka's tool prints them.
             let groups = java::texts(groups);
             groups.iter().map(|group| format!("'{}'", terminal::name(group))).collect::<Vec<_>>().join(", ")
         };
@@ -216,6 +224,7 @@ impl ConsumerGroups {
             printed.line(format!("Deletion of requested consumer groups ({}) was successful.", quoted(deleted)));
             return Ok(());
         }
+
         complain(printed, "Deletion of some consumer groups failed:");
         for (group, outcome) in &outcomes {
             if let Err(error) = outcome {
@@ -242,7 +251,7 @@ impl From<AdminError> for Trouble {
     }
 }
 
-/// Kafka's tool does not find share groups.
+/// Turns a share group into the error of a missing group, because Kafka's tool does not find share groups.
 fn unless_share(group: GroupDescription) -> Result<GroupDescription, AdminError> {
     if group.kind != GroupKind::Share {
         return Ok(group);
@@ -251,8 +260,9 @@ fn unless_share(group: GroupDescription) -> Result<GroupDescription, AdminError>
     Err(AdminError::Refused { code: ErrorCode::GroupIdNotFound, message })
 }
 
-pub(super) fn complain(printed: &mut Printed, words: &str) {
-    printed.line(format!("\nError: {}", terminal::name(words)));
+/// Prints an error as Kafka's tool does: on standard output, and without changing the exit code.
+pub(super) fn complain(printed: &mut Printed, reason: &str) {
+    printed.line(format!("\nError: {}", terminal::name(reason)));
 }
 
 /// Groups of consumers, in the order in which Kafka's tool has them.
@@ -261,6 +271,7 @@ async fn listed(admin: &Admin, filter: &GroupFilter) -> Result<Vec<GroupListing>
     if let Some(error) = listed.failed.into_values().next() {
         return Err(error.into());
     }
+    // A classic group without a protocol type has only committed offsets. It counts as a group of consumers.
     let groups = listed
         .found
         .into_iter()
@@ -276,6 +287,7 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
 const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
+/// Parses the value of `--state`. The empty list selects all states.
 fn states(list: &str) -> Result<Vec<String>, Trouble> {
     let state =
         |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|state| (*state).to_owned());

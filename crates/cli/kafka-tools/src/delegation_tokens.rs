@@ -63,7 +63,9 @@ impl DelegationTokens {
             let words = "Command must include exactly one action: --create, --renew, --expire or --describe";
             return Err(Failure::new(words));
         }
-        let admin = connect(Some(self.bootstrap_server.clone()), None, Some(self.command_config.clone())).admin()?;
+        let no_controller = None;
+        let admin =
+            connect(Some(self.bootstrap_server.clone()), no_controller, Some(self.command_config.clone())).admin()?;
         let mut printed = Printed::new();
         let done = if self.create {
             self.create(&admin, &mut printed).await
@@ -73,6 +75,7 @@ impl DelegationTokens {
             self.change(&admin, &mut printed).await
         };
         if let Err(error) = done {
+            // The error is printed as Java's exception would be, and the exit code is 1.
             printed.error(exception(&error));
             printed.fail();
         }
@@ -81,6 +84,7 @@ impl DelegationTokens {
 
     async fn create(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let renewers = self.renewer_principal.clone();
+        // The lifetime -1 selects the cluster's maximum.
         let life = self.max_life_time_period.unwrap_or(-1);
         let listed = renewers.join(", ");
         printed
@@ -104,9 +108,11 @@ impl DelegationTokens {
         Ok(())
     }
 
+    /// Renews the token, or with `--expire` expires it, and prints its new expiry time.
     async fn change(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let text = self.hmac.as_deref().unwrap_or_default();
         let hmac = STANDARD.decode(text).map_err(|_| AdminError::Invalid("the hmac is not valid Base64".to_owned()))?;
+        // clap requires the period of the chosen action, so the fallback of -1 is not reached.
         let (verb, name, ms) = match self.renew {
             true => ("renew", "renew-time-period", self.renew_time_period.unwrap_or(-1)),
             false => ("expire", "expire-time-period", self.expiry_time_period.unwrap_or(-1)),
@@ -131,6 +137,7 @@ fn date(timestamp_ms: i64) -> String {
     time::in_utc(timestamp_ms).strftime("%Y-%m-%dT%H:%M").to_string()
 }
 
+/// Prints the tokens, with their secrets, in the columns of Kafka's tool.
 fn table(tokens: &[DelegationToken], printed: &mut Printed) {
     let mut row = |cells: [&str; 8]| {
         let [id, hmac, owner, requester, renewers, issued, expires, last] = cells;

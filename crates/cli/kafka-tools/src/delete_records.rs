@@ -26,6 +26,7 @@ impl DeleteRecords {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let before = input::parsed(&self.offset_json_file, from_json)?;
         let admin = self.bootstrap.connect().admin()?;
+        // Kafka's tool prints the partitions in the order of a Java hash map.
         let keys = java::partitions(before.iter().map(|(key, _)| key.clone()).collect());
         let mut printed = Printed::new();
         printed.line("Executing records delete operation");
@@ -33,7 +34,7 @@ impl DeleteRecords {
         printed.line("Records delete operation completed:");
         for key in keys {
             match outcomes.remove(&key) {
-                Some(Ok(first)) => printed.line(format!("partition: {key}\tlow_watermark: {first}")),
+                Some(Ok(low_watermark)) => printed.line(format!("partition: {key}\tlow_watermark: {low_watermark}")),
                 Some(Err(error)) => printed.line(format!("partition: {key}\terror: {}", exception(&error))),
                 None => {}
             }

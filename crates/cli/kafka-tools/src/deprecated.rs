@@ -45,6 +45,7 @@ const fn row(tool: &'static str, old: &'static str, now: &'static str, says: (&'
 
 /// The warnings for the old names among the arguments.
 pub(super) fn warnings(tool: &str, words: &[OsString]) -> Vec<String> {
+    // A flag can carry its value, as in `--property=x`.
     let used = |old: &str| {
         words.iter().filter_map(|word| word.to_str()).any(|word| word.split('=').next().is_some_and(|flag| flag == old))
     };

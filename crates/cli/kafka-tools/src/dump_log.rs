@@ -68,9 +68,13 @@ pub(crate) struct DumpLog {
 /// The mismatches of each file, for the end of the output.
 #[derive(Default)]
 struct Mismatches {
+    /// The offset of an index entry, and the last offset of the batch at its position.
     index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    /// The timestamp of a time index entry, and the largest one of its batch.
     time_index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    /// The offset of a time index entry at which no batch ends, and the next offset at which one does.
     time_offset: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    /// The offsets of two adjacent records with a gap between them.
     not_consecutive: BTreeMap<PathBuf, Vec<(i64, i64)>>,
 }
 
@@ -98,6 +102,7 @@ impl DumpLog {
         Ok(printed)
     }
 
+    /// The decoder of the first decoder flag that is set, or else plain text.
     fn decoder(&self) -> Decoder {
         let flags = [
             (self.offsets_decoder, Decoder::Coordinator(CoordinatorLog::Groups)),
@@ -109,10 +114,12 @@ impl DumpLog {
         flags.into_iter().find(|(set, _)| *set).map_or(Decoder::Text, |(_, decoder)| decoder)
     }
 
+    /// Whether keys and values are printed. A decoder flag implies that.
     fn prints_data(&self) -> bool {
         self.print_data_log || self.decoder() != Decoder::Text
     }
 
+    /// Prints the batches of a segment or a snapshot, up to `--max-bytes`, and their records if the flags request them.
     fn log(&self, disk: &Disk, path: &Path, printed: &mut Printed, mismatches: &mut Mismatches) -> std::io::Result<()> {
         printed.line(title(path));
         let mut file = BatchFile::open(disk, path)?;
@@ -135,6 +142,7 @@ impl DumpLog {
         }
 
         let trailing = file.len().saturating_sub(valid_bytes);
+        // With `--max-bytes`, the remaining bytes may be valid batches that were not read.
         if trailing > 0 && self.max_bytes == i32::MAX {
             let name = path.file_name().unwrap_or_default().display();
             printed.line(format!("Found {trailing} invalid bytes at the end of {name}"));
@@ -142,6 +150,8 @@ impl DumpLog {
         Ok(())
     }
 
+    /// Prints the records of the batch in `bytes`, up to the first that cannot be read. `last` is the offset of the
+    /// file's previous record, by which gaps are found.
     fn records(
         &self,
         path: &Path,
@@ -160,8 +170,9 @@ impl DumpLog {
             }
             *last = Some(record.offset);
 
+            // As in Kafka's format, -1 stands for a null key or value, and for a batch without sequence numbers.
             let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
-            let mut line = "| ".to_owned();
+            let mut line_text = "| ".to_owned();
             if !self.skip_record_metadata {
                 let keys: Vec<String> =
                     record.headers.iter().map(|header| String::from_utf8_lossy(&header.key).into_owned()).collect();
@@ -169,7 +180,7 @@ impl DumpLog {
                     -1 => -1,
                     base => batch::increment_sequence(base, (record.offset - header.base_offset()) as i32),
                 };
-                line.push_str(&format!(
+                line_text.push_str(&format!(
                     "offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
                     record.offset,
                     header.timestamp_type(),
@@ -179,34 +190,35 @@ impl DumpLog {
                     keys.join(",")
                 ));
                 if header.is_control() {
-                    line.push_str(&control(&record));
+                    line_text.push_str(&control(&record));
                 }
-                line.push(' ');
+                line_text.push(' ');
             }
 
             if self.prints_data() && !header.is_control() {
                 let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
                 let has_key = key.is_some();
                 if let Some(key) = &key {
-                    line.push_str(&format!("key: {key}"));
+                    line_text.push_str(&format!("key: {key}"));
                 }
                 // A separate space precedes whatever follows a key or the leading fields.
                 if has_key {
-                    line.push(' ');
+                    line_text.push(' ');
                 } else if value.is_none() {
-                    line.pop();
+                    line_text.pop();
                 }
                 match value {
-                    Some(value) => line.push_str(&format!("payload: {value}")),
-                    None => line.truncate(line.trim_end().len()),
+                    Some(value) => line_text.push_str(&format!("payload: {value}")),
+                    None => line_text.truncate(line_text.trim_end().len()),
                 }
             } else {
-                line.truncate(line.trim_end().len());
+                line_text.truncate(line_text.trim_end().len());
             }
-            printed.line(line);
+            printed.line(line_text);
         }
     }
 
+    /// Prints an offset index, and compares each entry with the batch at its position in the segment.
     fn index(
         &self,
         disk: &Disk,
@@ -214,18 +226,21 @@ impl DumpLog {
         printed: &mut Printed,
         mismatches: &mut Mismatches,
     ) -> std::io::Result<()> {
-        let (content, damages) = read_small(disk, path, FileKind::OffsetIndex)?;
+        // `read_small` returns what it can decode of the file, and the corruption that it has found.
+        let (content, corruptions) = read_small(disk, path, FileKind::OffsetIndex)?;
         let SmallFile::OffsetIndex(entries) = content else { return Ok(()) };
         if entries.is_empty() {
             printed.line(format!("{} is empty.", path.display()));
             return Ok(());
         }
         if self.index_sanity_check {
-            return sane(path, damages.len(), printed);
+            return sane(path, corruptions.len(), printed);
         }
+
         let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
         for (offset, position) in entries {
             log.seek(u64::from(position));
+            // This is the last offset of the batch at the entry's position, or -1 if there is no valid batch.
             let found = match log.next_found()? {
                 Some(Found::Batch { bytes, .. }) => {
                     BatchView::parse_stored(&bytes).map_or(-1, |batch| batch.last_offset())
@@ -242,6 +257,7 @@ impl DumpLog {
         Ok(())
     }
 
+    /// Prints a time index, and checks that each entry has the last offset and the largest timestamp of a batch.
     fn time_index(
         &self,
         disk: &Disk,
@@ -249,12 +265,13 @@ impl DumpLog {
         printed: &mut Printed,
         mismatches: &mut Mismatches,
     ) -> std::io::Result<()> {
-        let (content, damages) = read_small(disk, path, FileKind::TimeIndex)?;
+        let (content, corruptions) = read_small(disk, path, FileKind::TimeIndex)?;
         let SmallFile::TimeIndex(entries) = content else { return Ok(()) };
         if self.index_sanity_check {
-            return sane(path, damages.len(), printed);
+            return sane(path, corruptions.len(), printed);
         }
 
+        // This maps each batch's last offset to its largest timestamp.
         let mut batches: BTreeMap<i64, i64> = BTreeMap::new();
         let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
         while let Some(found) = log.next_found()? {
@@ -273,6 +290,8 @@ impl DumpLog {
                     }
                 }
                 other => {
+                    // No batch ends at the entry's offset. The mismatch names the next one's end, or -1 if none
+                    // follows.
                     let found = other.map_or(-1, |(last, _)| *last);
                     mismatches.time_offset.entry(path.to_owned()).or_default().push((offset, found));
                 }
@@ -285,8 +304,9 @@ impl DumpLog {
     }
 }
 
-fn sane(path: &Path, damages: usize, printed: &mut Printed) -> std::io::Result<()> {
-    match damages {
+/// Prints the result of `--index-sanity-check` for an index with this number of corruptions.
+fn sane(path: &Path, corruptions: usize, printed: &mut Printed) -> std::io::Result<()> {
+    match corruptions {
         0 => printed.line(format!("{} passed sanity check.", path.display())),
         _ => printed.error(format!("{} did not pass the sanity check: it will be rebuilt", path.display())),
     }
@@ -299,6 +319,7 @@ fn title(path: &Path) -> String {
     let Some(id) = name.strip_suffix(".checkpoint") else {
         return format!("Log starting offset: {}", base_offset(path).unwrap_or(0));
     };
+    // A snapshot is named `OFFSET-EPOCH.checkpoint`, except for `bootstrap.checkpoint`.
     match id.split_once('-') {
         Some((offset, epoch)) => {
             let number = |digits: &str| digits.parse::<i64>().unwrap_or(0);
@@ -308,6 +329,7 @@ fn title(path: &Path) -> String {
     }
 }
 
+/// A batch's header in the format of Kafka's tool. `position` is its byte position in the file.
 fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
     let horizon = batch.delete_horizon_ms();
     format!(
@@ -335,20 +357,25 @@ fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
     )
 }
 
+/// Prints the entries of a producer snapshot.
 fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
-    let (content, damages) = read_small(disk, path, FileKind::ProducerSnapshot)?;
-    for damage in damages.iter() {
-        printed.error(&damage.reason);
+    let (content, corruptions) = read_small(disk, path, FileKind::ProducerSnapshot)?;
+    for corruption in corruptions.iter() {
+        printed.error(&corruption.reason);
     }
     let SmallFile::ProducerSnapshot(entries) = content else { return Ok(()) };
     for entry in entries {
-        let open = entry.transaction_first_offset;
-        let open = if open < 0 { "OptionalLong.empty".to_owned() } else { format!("OptionalLong[{open}]") };
+        // A negative offset means that the producer has no open transaction.
+        let txn_start = entry.transaction_first_offset;
+        let txn_start =
+            if txn_start < 0 { "OptionalLong.empty".to_owned() } else { format!("OptionalLong[{txn_start}]") };
         let mut line = format!(
-            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {open} lastTimestamp: {} ",
+            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {txn_start} lastTimestamp: {} ",
             entry.producer_id, entry.epoch, entry.coordinator_epoch, entry.timestamp_ms
         );
+        // A negative last offset means that the entry has no batch.
         if entry.last_offset >= 0 {
+            // The snapshot stores the batch's last sequence. The first is `offset_delta` before it, with wraparound.
             let first = if entry.last_sequence < 0 {
                 -1
             } else {
@@ -364,10 +391,11 @@ fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result
     Ok(())
 }
 
+/// Prints the aborted transactions of a transaction index.
 fn aborted(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
-    let (content, damages) = read_small(disk, path, FileKind::TxnIndex)?;
-    for damage in damages.iter() {
-        printed.error(&damage.reason);
+    let (content, corruptions) = read_small(disk, path, FileKind::TxnIndex)?;
+    for corruption in corruptions.iter() {
+        printed.error(&corruption.reason);
     }
     let SmallFile::TxnIndex(entries) = content else { return Ok(()) };
     for entry in entries {
@@ -384,7 +412,7 @@ impl Mismatches {
         let mut print_result = |all: &BTreeMap<PathBuf, Vec<(i64, i64)>>, title: &str, line: fn(i64, i64) -> String| {
             for (path, pairs) in all {
                 printed.error(format!("{title}{}", path.display()));
-                // Kafka's tool puts each new pair in front.
+                // Kafka's tool puts each new pair in front, so the last mismatch is printed first.
                 for (first, second) in pairs.iter().rev() {
                     printed.error(line(*first, *second));
                 }

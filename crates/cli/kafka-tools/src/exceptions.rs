@@ -36,6 +36,7 @@ pub(crate) fn exception(error: &AdminError) -> String {
     }
 }
 
+/// Turns `NOT_CONTROLLER` into `NotController`.
 fn camel_case(name: &str) -> String {
     let mut text = String::new();
     for word in name.split('_') {

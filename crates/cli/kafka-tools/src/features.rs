@@ -98,10 +98,12 @@ impl Features {
     }
 }
 
+/// Prints each feature's supported levels and its finalized level. `node` is the node to query, or `None` for any.
 async fn describe(admin: &Admin, node: Option<i32>, printed: &mut Printed) -> Result<(), Failure> {
     let features = admin.describe_features(node).await?;
     let epoch = features.finalized_epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
     for (name, range) in &features.supported {
+        // A feature that is not finalized has level 0, which means disabled.
         let level = features.finalized.get(name).copied().unwrap_or(0);
         let [lowest, highest, level] = [*range.start(), *range.end(), level].map(|level| level_text(name, level));
         printed.line(format!(
@@ -118,6 +120,7 @@ fn unknown_version(name: &str) -> Failure {
     Failure::new(format!("Unknown metadata.version {name}. Supported metadata.version are {}", known.join(", ")))
 }
 
+/// Parses `FEATURE=LEVEL`, with Kafka's messages.
 fn name_and_level(text: &str) -> Result<(&str, i16), Failure> {
     let cannot = format!("Can't parse feature=level string {text}");
     let (name, level) =
@@ -128,6 +131,7 @@ fn name_and_level(text: &str) -> Result<(&str, i16), Failure> {
 }
 
 impl Change {
+    /// Sends the changes in one request, and prints the outcome for each feature. Any failure gives exit code 1.
     async fn run(&self, operation: Operation, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let levels = self.levels(operation, printed)?;
         let verb = match operation {
@@ -151,16 +155,17 @@ impl Change {
         let mut failed = 0;
         for (name, outcome) in admin.update_features(updates, execution).await {
             let level = levels.get(&name).copied().unwrap_or_default();
-            let off = operation == Operation::Disable;
+            let is_disabling = operation == Operation::Disable;
             match outcome {
                 Ok(()) => {
                     let verb_was = if self.dry_run { "can be" } else { "was" };
-                    let done = if off { "disabled.".to_owned() } else { format!("{verb}d to {level}.") };
+                    let done = if is_disabling { "disabled.".to_owned() } else { format!("{verb}d to {level}.") };
                     printed.line(format!("{name} {verb_was} {done}"));
                 }
                 Err(error) => {
                     let cannot = if self.dry_run { "Can not" } else { "Could not" };
-                    let what = if off { format!("disable {name}") } else { format!("{verb} {name} to {level}") };
+                    let what =
+                        if is_disabling { format!("disable {name}") } else { format!("{verb} {name} to {level}") };
                     printed.line(format!("{cannot} {what}. {}", message(&error)));
                     failed += 1;
                 }
@@ -174,6 +179,7 @@ impl Change {
         Ok(())
     }
 
+    /// The level that the flags request for each feature. Level 0 disables a feature.
     fn levels(&self, operation: Operation, printed: &mut Printed) -> Result<BTreeMap<String, i16>, Failure> {
         let mut levels = BTreeMap::new();
         if let Some(release) = &self.release_version {
@@ -211,6 +217,7 @@ impl Change {
 }
 
 impl VersionMapping {
+    /// Prints the release's metadata version, and the level that each feature has by default in it.
     pub(crate) fn print_result(&self, printed: &mut Printed) -> Result<(), Failure> {
         let name = self.release_version.as_deref();
         let version = name.map_or(Some(MetadataVersion::LATEST), MetadataVersion::from_name);
@@ -232,6 +239,7 @@ impl VersionMapping {
 }
 
 impl FeatureDependencies {
+    /// Prints the metadata version that each given feature level needs.
     pub(crate) fn print_result(&self, printed: &mut Printed) -> Result<(), Failure> {
         for text in &self.feature {
             let (name, level) = name_and_level(text)?;
@@ -246,6 +254,7 @@ impl FeatureDependencies {
                 return Err(Failure::new(format!("No feature:{name} with feature level {level}")));
             }
             let needed = feature.needed_version(level);
+            // Every cluster has the minimum version, so that is no dependency.
             match needed == MetadataVersion::MINIMUM {
                 true => printed.line(format!("{name}={level} has no dependencies.")),
                 false => {

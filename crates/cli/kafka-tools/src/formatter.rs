@@ -24,6 +24,7 @@ pub(crate) enum Formatter {
 }
 
 /// The formatters of coordinators' records, by the names of their classes.
+/// The numbers are the record types, from the start of a record's key, that the formatter prints.
 const OF_COORDINATORS: &[(&str, CoordinatorLog, &[i16])] = &[
     ("OffsetsMessageFormatter", CoordinatorLog::Groups, &[0, 1]),
     ("GroupMetadataMessageFormatter", CoordinatorLog::Groups, &[2]),
@@ -72,6 +73,7 @@ enum Deserializer {
 impl Formatter {
     /// The formatter of this class.
     pub(crate) fn new(class: &str, properties: &[(String, String)]) -> Result<Formatter, String> {
+        // The package is ignored, and so is an outer class, which ends with `$`.
         let name = class.rsplit(['.', '$']).next().unwrap_or(class);
         Ok(match name {
             "DefaultMessageFormatter" => Formatter::Default(Box::new(Columns::new(properties)?)),
@@ -102,7 +104,8 @@ impl Formatter {
 
     /// Prints a record.
     pub(crate) fn print(&self, record: &ConsumerRecord, output: &mut Vec<u8>) -> Result<(), String> {
-        self.print_delivery(record, None, output)
+        let no_delivery_count = None;
+        self.print_delivery(record, no_delivery_count, output)
     }
 
     /// Prints a record, with its delivery count if it comes from a share group.
@@ -117,11 +120,12 @@ impl Formatter {
             Formatter::Coordinator(log, kinds) => {
                 // Transaction markers never get here, and every coordinator record has a key.
                 let Some(key) = &record.key else { return Ok(()) };
-                let told = document(*log, kinds, key, record.value.as_ref());
-                let told =
-                    told.map_err(|error| format!("Could not read record at offset {} due to: {error}", record.offset))?;
+                // A record of another type has no document, and prints nothing.
+                let decoded = document(*log, kinds, key, record.value.as_ref());
+                let decoded = decoded
+                    .map_err(|error| format!("Could not read record at offset {} due to: {error}", record.offset))?;
                 // Kafka's formatters print no line break here.
-                output.extend(terminal::json(told.unwrap_or_default()).into_bytes());
+                output.extend(terminal::json(decoded.unwrap_or_default()).into_bytes());
                 Ok(())
             }
             Formatter::Default(columns) => columns.print(record, delivery, output),
@@ -144,6 +148,7 @@ impl Formatter {
 }
 
 impl Columns {
+    /// Applies the formatter's properties. By default, only the value is printed.
     fn new(properties: &[(String, String)]) -> Result<Columns, String> {
         let mut columns = Columns {
             escapes: false,
@@ -164,16 +169,16 @@ impl Columns {
             headers_deserializer: Deserializer::Bytes,
         };
         for (key, value) in properties {
-            let yes = value.trim().eq_ignore_ascii_case("true");
+            let is_true = value.trim().eq_ignore_ascii_case("true");
             match key.as_str() {
-                "print.timestamp" => columns.timestamp = yes,
-                "print.partition" => columns.partition = yes,
-                "print.offset" => columns.offset = yes,
-                "print.delivery" => columns.delivery = yes,
-                "print.epoch" => columns.epoch = yes,
-                "print.headers" => columns.headers = yes,
-                "print.key" => columns.key = yes,
-                "print.value" => columns.value = yes,
+                "print.timestamp" => columns.timestamp = is_true,
+                "print.partition" => columns.partition = is_true,
+                "print.offset" => columns.offset = is_true,
+                "print.delivery" => columns.delivery = is_true,
+                "print.epoch" => columns.epoch = is_true,
+                "print.headers" => columns.headers = is_true,
+                "print.key" => columns.key = is_true,
+                "print.value" => columns.value = is_true,
                 "key.separator" => columns.key_separator.clone_from(value),
                 "line.separator" => columns.line_separator.clone_from(value),
                 "headers.separator" => columns.headers_separator.clone_from(value),
@@ -187,6 +192,7 @@ impl Columns {
         Ok(columns)
     }
 
+    /// Appends the selected columns of a record. `delivery` is its delivery count in a share group.
     fn print(&self, record: &ConsumerRecord, delivery: Option<i16>, output: &mut Vec<u8>) -> Result<(), String> {
         // The printed columns, in Kafka's order. The key separator goes between them, and the line separator after the
         // last.
@@ -202,6 +208,7 @@ impl Columns {
         ];
         let last = printed.iter().rposition(|printed| *printed);
         for column in (0..printed.len()).filter(|column| printed[*column]) {
+            // The numbers are the indices into `printed`.
             match column {
                 0 => {
                     output.extend(format!("{}:{}", type_name(record.timestamp_type), record.timestamp_ms).into_bytes())
@@ -220,8 +227,8 @@ impl Columns {
                 6 => self.text(self.key_deserializer, record.key.as_deref(), output)?,
                 _ => self.text(self.value_deserializer, record.value.as_deref(), output)?,
             }
-            let behind = if Some(column) == last { &self.line_separator } else { &self.key_separator };
-            output.extend_from_slice(behind.as_bytes());
+            let separator = if Some(column) == last { &self.line_separator } else { &self.key_separator };
+            output.extend_from_slice(separator.as_bytes());
         }
         Ok(())
     }
@@ -230,8 +237,8 @@ impl Columns {
         if record.headers.is_empty() {
             output.extend_from_slice(b"NO_HEADERS");
         }
-        for (place, header) in record.headers.iter().enumerate() {
-            if place > 0 {
+        for (index, header) in record.headers.iter().enumerate() {
+            if index > 0 {
                 output.extend_from_slice(self.headers_separator.as_bytes());
             }
             self.text(Deserializer::Bytes, Some(&header.key[..]), output)?;
@@ -241,6 +248,7 @@ impl Columns {
         Ok(())
     }
 
+    /// Appends a key, a value or a part of a header as text. `None` is a null.
     fn text(&self, deserializer: Deserializer, bytes: Option<&[u8]>, output: &mut Vec<u8>) -> Result<(), String> {
         match bytes {
             None => output.extend_from_slice(self.null_literal.as_bytes()),
@@ -256,6 +264,7 @@ impl Columns {
 }
 
 impl Deserializer {
+    /// The deserializer for the name of one of Kafka's classes, whose package is ignored.
     fn of_class(class: &str) -> Result<Deserializer, String> {
         let name = class.rsplit('.').next().unwrap_or(class);
         Ok(match name.strip_suffix("Deserializer").unwrap_or(name) {
@@ -277,6 +286,7 @@ impl Deserializer {
         })
     }
 
+    /// Appends the text of these bytes. Fails if their length or value does not fit the type.
     fn text(self, bytes: &[u8], output: &mut Vec<u8>) -> Result<(), String> {
         let wrong = |size: usize| format!("Size of data received by the deserializer is not {size}");
         fn exactly<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
@@ -303,6 +313,7 @@ impl Deserializer {
             },
             // The text of a UUID is what Kafka's serializer writes.
             Deserializer::Uuid => String::from_utf8_lossy(bytes).into_owned(),
+            // Only a null fits this type, and nulls do not get here.
             Deserializer::Void => return Err("Data should be null for a VoidDeserializer.".to_owned()),
         };
         output.extend_from_slice(text.as_bytes());

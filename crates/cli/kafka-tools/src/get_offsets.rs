@@ -88,6 +88,7 @@ impl GetOffsets {
         let mut printed = Printed::new();
         for key in partitions {
             match offsets.remove(&key) {
+                // A partition without such an offset, as for a time after its last record, gets no line.
                 Some(Ok(listed)) => {
                     let offset = listed.offset.map(|offset| format!("{}:{}:{offset}", key.topic, key.partition));
                     if let Some(line) = offset {
@@ -102,6 +103,8 @@ impl GetOffsets {
         Ok(printed)
     }
 
+    /// The rules of `--topic-partitions`, or else the one rule of `--topic` and `--partitions`. A partition is shown if
+    /// any rule fits it.
     fn rules(&self) -> Result<Vec<Rule>, Failure> {
         if let Some(text) = &self.topic_partitions {
             return text.split(',').map(rule).collect();
@@ -115,13 +118,16 @@ impl GetOffsets {
                 "--partitions expects a comma separated list of numeric partition ids, but received: {given}"
             ))
         })?;
+        // `Rule::fits` uses a binary search.
         numbers.sort_unstable();
+        // An include list is a regular expression for the whole name, in which a comma means "or".
         let topics = include_list(self.topic.as_deref().unwrap_or(".*"))?;
         Ok(vec![Rule { topics, partitions: Numbers::Listed(numbers) }])
     }
 }
 
 /// `TOPIC`, `TOPIC:3`, `TOPIC:0-3`, `:5-`, `TOPIC:-3`.
+/// The end of a range is exclusive. A missing topic, partition or bound means no restriction.
 fn rule(text: &str) -> Result<Rule, Failure> {
     let wrong = || Failure::new(format!("Invalid rule specification: {text}"));
     let (topic, range) = text.split_once(':').unwrap_or((text, ""));
@@ -138,6 +144,7 @@ fn rule(text: &str) -> Result<Rule, Failure> {
     Ok(Rule { topics, partitions })
 }
 
+/// Parses `--time`. The negative numbers are the special timestamps of ListOffsets.
 fn spec(text: &str) -> Result<OffsetSpec, Failure> {
     Ok(match text {
         "latest" | "-1" => OffsetSpec::Latest,

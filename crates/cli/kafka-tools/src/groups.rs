@@ -41,14 +41,17 @@ impl Groups {
         if !self.list {
             return Err(Failure::new("Missing required argument \"[list]\""));
         }
+
         let admin = self.bootstrap.connect().admin()?;
         let listed = admin.list_groups(&GroupFilter::default()).await?;
         if let Some((node, error)) = listed.failed.first_key_value() {
             return Err(Failure::new(format!("broker {node}: {error}")));
         }
         let groups = listed.found.into_iter().filter(|group| self.fits(group)).collect();
+        // Kafka's tool prints the groups in the order of a Java hash map with the default capacity.
         let groups =
             java::in_hash_order(groups, java::ANY_SIZE, |group: &GroupListing| java::string_hash(&group.group_id));
+
         // All columns have one width, and a space follows each cell except in the header.
         let lengths = groups.iter().flat_map(|group| [&group.group_id, &group.protocol_type]).map(String::len);
         let width = lengths.max().unwrap_or(0).max(MIN_COLUMN_WIDTH);
@@ -61,9 +64,10 @@ impl Groups {
         Ok(printed)
     }
 
+    /// Whether the group passes all the filter flags that are given.
     fn fits(&self, group: &GroupListing) -> bool {
         let is_consumers = group.kind == GroupKind::Consumer || group.protocol_type == "consumer";
-        // A group that has only offsets was made by a consumer without members.
+        // A group that has only offsets was made by a consumer without members, so `--consumer` includes it.
         let is_simple = group.kind == GroupKind::Classic && group.protocol_type.is_empty();
         let kind = self.group_type.map(client_commands::groups::list::Kind::of_client);
         (!self.consumer || is_consumers || is_simple)

@@ -25,14 +25,15 @@ pub(crate) fn in_hash_order<T>(items: Vec<T>, size: usize, hash: impl Fn(&T) -> 
 
 /// The indices of the hashes, ordered by bucket. It is not generic, so that the sort is compiled once.
 fn bucket_order(hashes: Vec<i32>, size: usize) -> Vec<usize> {
-    let mut table = size.next_power_of_two();
-    while hashes.len() > table * 3 / 4 {
-        table *= 2;
+    let mut buckets = size.next_power_of_two();
+    while hashes.len() > buckets * 3 / 4 {
+        buckets *= 2;
     }
+    // The sort is stable, which keeps the insertion order within a bucket.
     let mut order: Vec<usize> = (0..hashes.len()).collect();
     order.shared_sort_by_key(|&index| {
         let hash = hashes[index] as u32;
-        (hash ^ (hash >> 16)) as usize & (table - 1)
+        (hash ^ (hash >> 16)) as usize & (buckets - 1)
     });
     order
 }

@@ -47,6 +47,7 @@ enum Election {
 
 impl LeaderElection {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        // `None` selects all partitions.
         let partitions: Option<Vec<TopicPartition>> = match (&self.path_to_json_file, &self.topic, self.partition) {
             (Some(file), ..) => Some(input::parsed(file, partitions_of_json)?),
             (None, Some(topic), Some(partition)) => Some(vec![TopicPartition::new(topic.as_str(), partition)]),
@@ -64,6 +65,7 @@ impl LeaderElection {
         };
 
         let mut connect = self.bootstrap.connect();
+        // `--admin.config` is the old name of `--command-config`, and applies if that is missing.
         connect.command_config = connect.command_config.or(self.admin_config);
         let admin = connect.admin()?;
 
@@ -78,6 +80,7 @@ impl LeaderElection {
             }
         }
 
+        // Kafka's tool prints the partitions in the order of a Java hash map.
         let names = |keys: Vec<TopicPartition>| {
             java::partitions(keys).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };

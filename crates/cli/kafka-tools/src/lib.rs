@@ -115,6 +115,7 @@ tools! {
 pub fn run(words: &[OsString]) -> Option<ExitCode> {
     let own_name = words.first();
     let first = words.get(1);
+    // The number is that of the words before the tool's arguments: one for a link, and two for `vltava TOOL`.
     let called = own_name.and_then(|path| tool(Path::new(path).file_name()?.to_str()?)).map(|tool| (tool, 1));
     let named = || first.and_then(|name| tool(name.to_str()?)).map(|tool| (tool, 2));
     let (tool, skip) = called.or_else(named)?;

@@ -40,21 +40,22 @@ impl LogDirs {
             text.split(',').filter(|word| !word.is_empty()).map(str::to_owned).collect()
         };
         let topics: BTreeSet<String> = words(&self.topic_list).into_iter().collect();
-        let asked: Result<Vec<i32>, _> = words(&self.broker_list).iter().map(|id| id.parse()).collect();
-        let asked = asked.map_err(|_| Failure::new("--broker-list expects broker ids, separated by commas"))?;
+        let requested_ids: Result<Vec<i32>, _> = words(&self.broker_list).iter().map(|id| id.parse()).collect();
+        let requested_ids =
+            requested_ids.map_err(|_| Failure::new("--broker-list expects broker ids, separated by commas"))?;
 
         let admin = self.bootstrap.connect().admin()?;
-        let there: Vec<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
-        let missing: Vec<i32> = asked.iter().copied().filter(|id| !there.contains(id)).collect();
+        let cluster_ids: Vec<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
+        let missing: Vec<i32> = requested_ids.iter().copied().filter(|id| !cluster_ids.contains(id)).collect();
         if !missing.is_empty() {
             return Err(Failure::new(format!(
                 "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
                 list(&missing),
-                list(&there)
+                list(&cluster_ids)
             )));
         }
 
-        let brokers = if asked.is_empty() { there } else { asked };
+        let brokers = if requested_ids.is_empty() { cluster_ids } else { requested_ids };
         let mut printed = Printed::new();
         printed.line("Querying brokers for log directories information");
         let found = admin.describe_log_dirs(brokers.iter().copied()).await;
@@ -69,10 +70,12 @@ impl LogDirs {
     }
 }
 
-/// The fields are in the order in which Kafka's tool writes them.
+/// One broker's directories as JSON objects, separated by commas. The fields are in the order in which Kafka's tool
+/// writes them.
 fn document(directories: Each<String, LogDir>, topics: &BTreeSet<String>) -> String {
+    // `texts` gives the order of a Java hash map, in which Kafka's tool has the directories.
     let paths: Vec<String> = java::texts(directories.keys().cloned().collect());
-    let told = paths.iter().filter_map(|path| Some((path, directories.get(path)?))).map(|(path, directory)| {
+    let objects = paths.iter().filter_map(|path| Some((path, directories.get(path)?))).map(|(path, directory)| {
         let partitions = directory.as_ref().map(|directory| replicas(directory, topics)).unwrap_or_default();
         let error = match directory {
             Ok(_) => "null".to_owned(),
@@ -80,13 +83,14 @@ fn document(directories: Each<String, LogDir>, topics: &BTreeSet<String>) -> Str
         };
         format!(r#"{{"partitions":[{partitions}],"error":{error},"logDir":{}}}"#, text(path))
     });
-    told.collect::<Vec<_>>().join(",")
+    objects.collect::<Vec<_>>().join(",")
 }
 
+/// A directory's replicas of `topics` as JSON objects, separated by commas. An empty set selects all topics.
 fn replicas(directory: &LogDir, topics: &BTreeSet<String>) -> String {
     let keys: Vec<TopicPartition> =
         directory.replicas.keys().filter(|key| topics.is_empty() || topics.contains(&*key.topic)).cloned().collect();
-    let told = java::partitions(keys).into_iter().map(|key| {
+    let objects = java::partitions(keys).into_iter().map(|key| {
         let replica = &directory.replicas[&key];
         format!(
             r#"{{"partition":{},"size":{},"offsetLag":{},"isFuture":{}}}"#,
@@ -96,9 +100,10 @@ fn replicas(directory: &LogDir, topics: &BTreeSet<String>) -> String {
             replica.is_future
         )
     });
-    told.collect::<Vec<_>>().join(",")
+    objects.collect::<Vec<_>>().join(",")
 }
 
+/// The name of the Java exception for the error's code, or else the error's own text.
 fn error_class(error: &AdminError) -> String {
     error.code().map_or_else(|| error.to_string(), class)
 }

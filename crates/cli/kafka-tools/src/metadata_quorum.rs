@@ -84,8 +84,8 @@ impl MetadataQuorum {
                 if !verb.dry_run {
                     self.bootstrap.connect()?.admin()?.remove_raft_voter(id, directory).await?;
                 }
-                let said = if verb.dry_run { "DRY RUN of removing " } else { "Removed " };
-                printed.line(format!("{said}KRaft controller {id} with directory id {directory}"));
+                let prefix = if verb.dry_run { "DRY RUN of removing " } else { "Removed " };
+                printed.line(format!("{prefix}KRaft controller {id} with directory id {directory}"));
                 if verb.unregister && verb.dry_run {
                     printed.line(format!("DRY RUN of unregistering KRaft controller {id}"));
                 } else if verb.unregister {
@@ -103,7 +103,7 @@ impl MetadataQuorum {
 
 impl Describe {
     async fn run(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
-        let wrong = match (self.status, self.replication) {
+        let usage_error = match (self.status, self.replication) {
             (true, true) => "Only one of --status or --replication should be specified with describe sub-command",
             (false, false) => "One of --status or --replication must be specified with describe sub-command",
             (true, false) if self.human_readable => {
@@ -111,17 +111,21 @@ impl Describe {
             }
             _ => "",
         };
-        if !wrong.is_empty() {
-            return Err(Failure::new(wrong));
+        if !usage_error.is_empty() {
+            return Err(Failure::new(usage_error));
         }
+
         let quorum = admin.describe_quorum().await?;
+        let include_fenced = false;
         match self.status {
-            true => status(&admin.describe_cluster(false).await?.cluster_id, &quorum, printed),
+            true => status(&admin.describe_cluster(include_fenced).await?.cluster_id, &quorum, printed),
             false => self.replication(&quorum, printed),
         }
         Ok(())
     }
 
+    /// Prints a row for each replica of the metadata log: the leader, its followers, and then the observers. An unknown
+    /// offset or time is shown as -1.
     fn replication(&self, quorum: &QuorumDescription, printed: &mut Printed) {
         let end = leader_end(quorum).unwrap_or_default();
         let now_ms = Clock::system().now_ms();
@@ -152,15 +156,17 @@ impl Describe {
     }
 }
 
+/// Prints the quorum's summary. The lags are those of the voter with the shortest log.
 fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
     let end = leader_end(quorum).unwrap_or_default();
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
-    let last = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset);
-    let lag = last.map_or(0, |last| end - last.log_end_offset.unwrap_or_default());
+    let slowest = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset);
+    let lag = slowest.map_or(0, |slowest| end - slowest.log_end_offset.unwrap_or_default());
     let caught_up = |replica: Option<&QuorumReplica>| replica?.last_caught_up_ms;
-    let lag_ms = match last.map(|last| last.id) == leader.map(|leader| leader.id) {
+    // If the leader itself has the shortest log, no follower is behind. An unknown lag is -1.
+    let lag_ms = match slowest.map(|slowest| slowest.id) == leader.map(|leader| leader.id) {
         true => 0,
-        false => caught_up(leader).zip(caught_up(last)).map_or(-1, |(leader, last)| leader - last),
+        false => caught_up(leader).zip(caught_up(slowest)).map_or(-1, |(leader, slowest)| leader - slowest),
     };
     printed.line(format!("ClusterId:              {cluster_id}"));
     printed.line(format!("LeaderId:               {}", quorum.leader));
@@ -172,9 +178,11 @@ fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
     printed.line(format!("CurrentObservers:       {}", replicas(quorum, &quorum.observers)));
 }
 
+/// The replicas as the JSON array that Kafka's tool prints.
 fn replicas(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
-    let told = replicas.iter().map(|replica| {
+    let objects = replicas.iter().map(|replica| {
         let directory = match replica.directory_id {
+            // The zero id means that the replica's directory is unknown.
             Uuid::ZERO => String::new(),
             id => format!(", \"directoryId\": \"{id}\""),
         };
@@ -188,15 +196,17 @@ fn replicas(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
         };
         format!("{{\"id\": {}{directory}{endpoints}}}", replica.id)
     });
-    format!("[{}]", told.collect::<Vec<_>>().join(", "))
+    format!("[{}]", objects.collect::<Vec<_>>().join(", "))
 }
 
+/// A listener as `NAME://HOST:PORT`. An IPv6 address gets brackets.
 fn endpoint(name: &str, host: &str, port: u16) -> String {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     format!("{name}://{host}:{port}")
 }
 
 impl AddController {
+    /// Adds the controller as a voter. Its id, directory id and endpoints come from its configuration file.
     async fn run(&self, bootstrap: &EitherBootstrap, printed: &mut Printed) -> Result<(), Failure> {
         let file = bootstrap.config().ok_or_else(|| {
             Failure::new(
@@ -206,15 +216,16 @@ impl AddController {
         let (id, directory, endpoints) = controller(file)?;
         if !self.dry_run {
             let mut connect = bootstrap.connect()?;
+            // The file is the controller's and not a client's, so the connection takes only its security settings.
             connect.command_config = None;
             connect.setting = security_settings(client_properties(file)?);
             connect.admin()?.add_raft_voter(id, directory, &endpoints).await?;
         }
-        let said = if self.dry_run { "DRY RUN of adding" } else { "Added" };
+        let prefix = if self.dry_run { "DRY RUN of adding" } else { "Added" };
         let endpoints: Vec<String> =
             endpoints.iter().map(|listener| endpoint(&listener.name, &listener.host, listener.port)).collect();
         printed.line(format!(
-            "{said} controller {id} with directory id {directory} and endpoints: {}",
+            "{prefix} controller {id} with directory id {directory} and endpoints: {}",
             endpoints.join(", ")
         ));
         Ok(())

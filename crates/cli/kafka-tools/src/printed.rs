@@ -51,12 +51,14 @@ impl Printed {
     }
 
     /// The tool ends with exit code 1.
+    /// It does not stop the tool.
     pub(crate) fn fail(&mut self) {
         self.failed = true;
     }
 
     /// `ToolsUtils.prettyPrintTable`: each column padded to its widest cell, and a tab after it.
     pub(crate) fn table(&mut self, header: &[&str], rows: &[Vec<String>]) {
+        // `name` escapes control characters on a terminal, and leaves a cell unchanged for a script.
         let rows: Vec<Vec<String>> =
             rows.iter().map(|row| row.iter().map(|cell| terminal::name(cell)).collect()).collect();
         let widest = |column: usize| {
@@ -71,8 +73,9 @@ impl Printed {
         }
     }
 
-    /// Prints it.
+    /// Prints the gathered standard error and then standard output, and returns the exit code.
     pub(crate) fn print(self) -> Result<ExitCode, Failure> {
+        // `inert` escapes control characters, and `data` does so only on a terminal.
         eprint_all(&terminal::inert(&self.err));
         terminal::print(&terminal::data(&self.out))?;
         Ok(if self.failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })

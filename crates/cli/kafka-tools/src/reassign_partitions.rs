@@ -109,6 +109,8 @@ impl ReassignPartitions {
         Ok(printed)
     }
 
+    /// Reads `--reassignment-json-file`: each partition's new replicas, and the target directories of the replicas that
+    /// have one.
     fn plan(&self) -> Result<(Plan, Directories), Failure> {
         let file = named(&self.reassignment_json_file, "reassignment-json-file")?;
         let PlanFile { replicas, directories } = input::parsed(file, plan_of_json)?;
@@ -126,6 +128,7 @@ impl ReassignPartitions {
         Ok((replicas, directories.collect()))
     }
 
+    /// Prints the current assignment of the topics, and a proposal for the listed brokers. It changes nothing.
     async fn generate(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let topics = input::parsed(named(&self.topics_to_move_json_file, "topics-to-move-json-file")?, topics)?;
         let ids = parse::nodes(named(&self.broker_list, "broker-list")?)
@@ -133,6 +136,7 @@ impl ReassignPartitions {
         if ids.iter().collect::<BTreeSet<_>>().len() != ids.len() {
             return Err(Failure::new(format!("Broker list contains duplicate entries: {}", list(&ids))));
         }
+
         let current = assignment_of(admin, topics).await?;
         let mut brokers: Vec<Node> = admin.nodes().await?;
         brokers.retain(|broker| ids.contains(&broker.id));
@@ -141,16 +145,19 @@ impl ReassignPartitions {
                 broker.rack = None;
             }
         }
+
         let random = Random::system();
         let proposed = propose_reassignment(&current, &brokers, || random.next_u64())?;
         let directories = directories_of(admin, &current).await;
         printed.line(format!("Current partition replica assignment\n{}\n", plan_text(&current, &directories)));
+        let any_directory = BTreeMap::new();
         printed
-            .line(format!("Proposed partition reassignment configuration\n{}", plan_text(&proposed, &BTreeMap::new())));
+            .line(format!("Proposed partition reassignment configuration\n{}", plan_text(&proposed, &any_directory)));
         Ok(())
     }
 }
 
+/// The value of a flag that this action requires.
 fn named<'a, T: ?Sized, U: AsRef<T>>(value: &'a Option<U>, flag: &str) -> Result<&'a T, Failure> {
     value.as_ref().map(AsRef::as_ref).ok_or_else(|| Failure::new(format!("Missing required argument \"[{flag}]\"")))
 }
@@ -191,15 +198,19 @@ async fn directories_of(admin: &Admin, plan: &Plan) -> Directories {
     for (broker, outcome) in admin.describe_log_dirs(brokers).await {
         for (path, directory) in outcome.unwrap_or_default() {
             let Ok(directory) = directory else { continue };
-            let there =
+            // A future replica is the incomplete copy of a move between log directories.
+            let current_replicas =
                 directory.replicas.into_iter().filter(|(key, replica)| !replica.is_future && plan.contains_key(key));
-            directories.extend(there.map(|(partition, _)| (TopicPartitionReplica { partition, broker }, path.clone())));
+            directories.extend(
+                current_replicas.map(|(partition, _)| (TopicPartitionReplica { partition, broker }, path.clone())),
+            );
         }
     }
     directories
 }
 
 /// A plan as Kafka's tool writes it, the fields in its order.
+/// A replica that is not in `directories` gets the log directory `any`.
 fn plan_text(plan: &Plan, directories: &Directories) -> String {
     let partitions = plan.iter().map(|(key, replicas)| {
         let directory = |broker: &i32| {
@@ -218,8 +229,10 @@ fn plan_text(plan: &Plan, directories: &Directories) -> String {
     format!(r#"{{"version":1,"partitions":[{}]}}"#, partitions.collect::<Vec<_>>().join(","))
 }
 
+/// Prints the reassignments in progress.
 async fn list_moves(admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
-    let moves = admin.list_partition_reassignments(None).await?;
+    let all_partitions = None;
+    let moves = admin.list_partition_reassignments(all_partitions).await?;
     if moves.is_empty() {
         printed.line("No partition reassignments found.");
         return Ok(());

@@ -104,6 +104,7 @@ enum Role {
 }
 
 impl ServerStop {
+    /// Finds the nodes in the output of `ps`, and sends SIGTERM to those that the flags select.
     fn run(self) -> Result<(), Failure> {
         let listed = Process::new("ps").args(["-A", "-o", "pid=,args="]).output();
         let listed = listed.map_err(|error| Failure::new(format!("cannot list processes with `ps`: {error}")))?;
@@ -124,6 +125,7 @@ impl ServerStop {
         Ok(())
     }
 
+    /// Whether the flags select this node. With a flag, a node whose settings cannot be read is left running.
     fn is_meant(&self, node: &Node) -> bool {
         if self.node_id.is_none() && self.process_role.is_none() {
             return true;
@@ -154,9 +156,11 @@ impl Node {
     /// The last value of a key wins. `None` if the node's file cannot be read, so that the node cannot be identified.
     fn settings(&self) -> Option<Vec<(String, String)>> {
         let Some(file) = &self.file else { return Some(self.set.clone()) };
+        // A relative path is relative to the node's working directory, which `/proc` shows where it exists.
         let directory = Path::new("/proc").join(&self.pid).join("cwd");
         let bytes =
             terminal::pairs::read(&if directory.exists() { directory.join(file) } else { file.clone() }).ok()?;
+        // The second result of `effective` has warnings about duplicate keys, which do not matter here.
         Some([Properties::parse("server.properties", &bytes).ok()?.effective().0, self.set.clone()].concat())
     }
 }
@@ -169,11 +173,14 @@ fn node(line: &str) -> Option<Node> {
     let program = program.strip_suffix(".sh").unwrap_or(program);
     let starts = |word: &str| matches!(word, "serve" | "kafka-server-start" | "kafka-server-start.sh");
     let is_node = program == "kafka-server-start" || (program == "vltava" && words.next().is_some_and(starts));
-    let mut flag_value = false;
+
+    // The configuration file is the first further word that is neither a flag nor a flag's value.
+    let mut next_is_value = false;
     let file = words.find(|word| {
-        let is_value = std::mem::replace(&mut flag_value, matches!(*word, "--set" | "--override" | "--log"));
+        let is_value = std::mem::replace(&mut next_is_value, matches!(*word, "--set" | "--override" | "--log"));
         !is_value && !word.starts_with('-')
     });
+    // Every word of the form `KEY=VALUE` counts as a setting.
     let pairs = line.split_whitespace().map(|word| word.trim_start_matches("--set=").trim_start_matches("--override="));
     let set = pairs.filter_map(|word| terminal::parse::pair(word).ok()).collect();
     is_node.then(|| Node { pid, file: file.map(PathBuf::from), set })

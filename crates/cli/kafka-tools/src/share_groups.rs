@@ -88,6 +88,7 @@ impl ShareGroups {
             _ if self.delete => self.delete(&admin, &mut printed).await?,
             _ if self.describe => {
                 if let Err(error) = describe::run(&self, &admin, &self.groups(&admin).await?, &mut printed).await {
+                    // `complain` prints the error on standard output, and leaves the exit code at 0.
                     complain(
                         &mut printed,
                         &format!("Executing share group command failed due to {}", exception(&error)),
@@ -95,19 +96,23 @@ impl ShareGroups {
                 }
             }
             [group] if self.reset_offsets => offsets::reset(&self, &admin, group, &mut printed).await?,
+            // clap requires one action, and only `--delete-offsets` is left.
             [group] => offsets::delete(&admin, group, &self.topic, &mut printed).await,
             _ => return Err(Failure::new("--reset-offsets and --delete-offsets take exactly one --group")),
         }
         Ok(printed)
     }
 
+    /// The groups that were named, or with `--all-groups` every share group.
     async fn groups(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
         if !self.all_groups {
             return Ok(self.group.clone());
         }
-        Ok(listed(admin, Vec::new()).await?.into_iter().map(|group| group.group_id).collect())
+        let any_state = Vec::new();
+        Ok(listed(admin, any_state).await?.into_iter().map(|group| group.group_id).collect())
     }
 
+    /// Prints the share groups' ids. With `--state`, it prints a table with their states.
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let list = self.state.as_deref().unwrap_or_default();
         let known = |word: &str| STATES.into_iter().find(|state| state.eq_ignore_ascii_case(word)).map(str::to_owned);
@@ -116,7 +121,8 @@ impl ShareGroups {
         let groups = listed(admin, states.ok_or_else(invalid)?).await?;
         if self.state.is_some() {
             let rows = groups.into_iter().map(|group| vec![group.group_id, group.state]).collect();
-            printed.text(table(&[("GROUP", 15), ("STATE", 0)], rows, false));
+            let verbose = false;
+            printed.text(table(&[("GROUP", 15), ("STATE", 0)], rows, verbose));
         } else {
             for group in groups.iter() {
                 printed.line(terminal::name(&group.group_id));
@@ -130,6 +136,7 @@ impl ShareGroups {
         let known = admin.describe_groups(self.groups(admin).await?).await;
         let mut deleted = Vec::new();
         let mut failed = Vec::new();
+        // Kafka's tool goes through the groups in the order of a copied Java hash map.
         for id in java::copied(known.keys().cloned().collect(), |id: &String| java::string_hash(id)) {
             let name = format!("'{}'", terminal::name(&id));
             let error = match &known[&id] {
@@ -149,6 +156,7 @@ impl ShareGroups {
                 None => deleted.push(name),
             }
         }
+
         if failed.is_empty() {
             printed.line(format!("Deletion of requested share groups ({}) was successful.", deleted.join(", ")));
             return Ok(());
@@ -162,6 +170,8 @@ impl ShareGroups {
     }
 }
 
+/// The share groups in these states, or in any if there are none, in the order of a Java hash map. Fails if any broker
+/// has failed, because the list may then be incomplete.
 async fn listed(admin: &Admin, states: Vec<String>) -> Result<Vec<GroupListing>, Failure> {
     let filter = GroupFilter { states, kinds: vec![GroupKind::Share], ..GroupFilter::default() };
     let listed = admin.list_groups(&filter).await.map_err(failure)?;
@@ -174,6 +184,7 @@ type Column = (&'static str, usize);
 
 /// Lines in the layout of Kafka's tool. Only `--verbose` shows the columns of epochs.
 fn table(columns: &[Column], rows: Vec<Vec<String>>, verbose: bool) -> String {
+    // The first line is the header. The lines grow column by column.
     let mut lines = vec![String::new(); rows.len() + 1];
     for (index, (title, min_width)) in
         columns.iter().enumerate().filter(|(_, (title, _))| verbose || !title.ends_with("EPOCH"))

@@ -75,6 +75,7 @@ fn print_result(formatted: &Formatted, printed: &mut Printed) {
 }
 
 /// The bootstrap records as Java prints them. Unlike Kafka's tool, this hides the credentials.
+/// They are the first records of a new cluster's metadata log: its feature levels and its SCRAM credentials.
 fn bootstrap(bootstrap: &Bootstrap) -> String {
     let level = bootstrap.metadata_version.level();
     let mut features: Vec<(&str, i16)> =
@@ -108,12 +109,14 @@ fn random_uuid() -> Uuid {
 
 /// Reports all problems of a directory at once. Any problem gives exit code 1.
 fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
-    let (settings, _) = config_file::load(Some(config), &[])?;
+    let no_overrides = &[];
+    let (settings, _) = config_file::load(Some(config), no_overrides)?;
     let mut paths: BTreeSet<&str> = settings.log_dirs().iter().map(String::as_str).collect();
     paths.insert(settings.metadata_log_dir());
 
     let mut found = Vec::new();
     let mut problems = Vec::new();
+    // The `meta.properties` of the first formatted directory is printed, and the others are compared with it.
     let mut first: Option<MetaProperties> = None;
     for path in paths {
         let directory = Path::new(path);

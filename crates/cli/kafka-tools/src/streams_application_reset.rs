@@ -57,13 +57,15 @@ pub(crate) struct ApplicationReset {
 
 impl ApplicationReset {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let admin = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone()).admin()?;
+        let no_controller = None;
+        let admin = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone()).admin()?;
         let exists = self.require_stopped(&admin).await?;
         let targets = self.targets(&admin).await?;
-        let doomed = self.topics_to_delete(&admin).await?;
+        let internal_topics = self.topics_to_delete(&admin).await?;
         if !exists {
             terminal::warn(&format!("the group '{}' does not exist; check --application-id", self.application_id));
         }
+
         let mut printed = Printed::new();
         if self.dry_run {
             printed
@@ -72,8 +74,8 @@ impl ApplicationReset {
         for (key, offset) in reset_offsets(&admin, &self.application_id, targets, !self.dry_run).await? {
             printed.line(format!("Topic: {} Partition: {} Offset: {offset}", key.topic, key.partition));
         }
-        printed.line(format!("Deleting inferred internal topics [{}]", doomed.join(", ")));
-        match if self.dry_run { Ok(()) } else { delete_topics(&admin, doomed).await } {
+        printed.line(format!("Deleting inferred internal topics [{}]", internal_topics.join(", ")));
+        match if self.dry_run { Ok(()) } else { delete_topics(&admin, internal_topics).await } {
             Ok(()) => printed.line("Done."),
             Err(reason) => {
                 printed.error(format!("Error: {reason}"));
@@ -83,7 +85,7 @@ impl ApplicationReset {
         Ok(printed)
     }
 
-    /// Returns whether the group exists.
+    /// Fails if the application's group has members, after a wait with `--force`. Returns whether the group exists.
     async fn require_stopped(&self, admin: &Admin) -> Result<bool, Failure> {
         let mut seconds_left = if self.force { FORCE_TIMEOUT_SECONDS } else { 0 };
         loop {
@@ -107,6 +109,8 @@ impl ApplicationReset {
         }
     }
 
+    /// The position to which each partition is reset: that of the flags or the file for input topics, and the end for
+    /// intermediate topics.
     async fn targets(&self, admin: &Admin) -> Result<Targets, Failure> {
         let target = self.target.target();
         let inputs = partitions(admin, &self.input_topics).await?;
@@ -114,6 +118,7 @@ impl ApplicationReset {
             let listed = OffsetsFile::read(path)?.targets(&self.application_id);
             listed.into_iter().filter(|(key, _)| inputs.contains(key)).collect()
         } else {
+            // `shared` is the one target that the flags give to all partitions.
             let target = target.shared(Clock::system().now_ms()).unwrap_or(OffsetTarget::Earliest);
             inputs.into_iter().map(|key| (key, target)).collect()
         };
@@ -133,6 +138,7 @@ impl ApplicationReset {
                 && !self.input_topics.contains(topic)
                 && !self.intermediate_topics.contains(topic)
         });
+
         if let Some(topic) = self.internal_topics.iter().find(|topic| !topics.contains(topic)) {
             return Err(Failure::new(format!(
                 "{topic} is not an internal topic of {id}; those are [{}]",
@@ -142,7 +148,9 @@ impl ApplicationReset {
         if !self.internal_topics.is_empty() {
             return Ok(self.internal_topics.clone());
         }
+
         let groups = admin.list_groups(&GroupFilter::default()).await.map_err(failure)?;
+        // An incomplete list of groups could hide the application that a topic belongs to.
         if let Some(error) = groups.failed.into_values().next() {
             return Err(failure(error));
         }
@@ -159,6 +167,7 @@ pub(super) fn is_internal_topic(application_id: &str, topic: &str) -> bool {
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     topic.strip_prefix(application_id).and_then(|rest| rest.strip_prefix('-')).is_some_and(|name| {
         SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+            // A foreign-key join without a name gives its topics generated names of this form.
             || (name.contains("KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic"))
     })
 }

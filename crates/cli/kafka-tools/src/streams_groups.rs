@@ -96,8 +96,10 @@ impl StreamsGroups {
             self.list(&admin, &mut printed).await?;
             return Ok(printed);
         }
+
+        let any_state = Vec::new();
         let names = match self.all_groups {
-            true => listed(&admin, Vec::new()).await?.into_iter().map(|group| group.group_id).collect(),
+            true => listed(&admin, any_state).await?.into_iter().map(|group| group.group_id).collect(),
             false => self.group.clone(),
         };
         for (name, described) in admin.describe_streams_groups(names).await {
@@ -113,6 +115,7 @@ impl StreamsGroups {
         Ok(printed)
     }
 
+    /// Runs the chosen action on one group. Every action but `--describe` needs a group without members.
     async fn act_on(
         &self,
         admin: &Admin,
@@ -125,7 +128,8 @@ impl StreamsGroups {
         if !group.members.is_empty() {
             return Err(Failure::new(format!("the group is {}, not Empty; stop the application first", group.state)));
         }
-        let doomed = self.topics_to_delete(group)?;
+        // The topics are checked before anything is changed, and are deleted only after the action has succeeded.
+        let internal_topics = self.topics_to_delete(group)?;
         if self.delete {
             admin
                 .delete_groups([&group.group_id])
@@ -139,14 +143,16 @@ impl StreamsGroups {
         } else {
             offsets::reset(self, admin, group, printed).await?;
         }
-        if self.delete || self.execute { delete_topics(admin, doomed).await } else { Ok(()) }
+        if self.delete || self.execute { delete_topics(admin, internal_topics).await } else { Ok(()) }
     }
 
-    /// A source topic that doubles as a changelog belongs to the user and is never deleted.
+    /// The internal topics that the flags select for deletion. A source topic that doubles as a changelog belongs to
+    /// the user and is never deleted.
     fn topics_to_delete(&self, group: &StreamsGroupDescription) -> Result<Vec<String>, Failure> {
         let sources = source_topics(group);
         let parts = group.subtopologies.iter();
         let internal = parts.flat_map(|part| part.repartition_source_topics.iter().chain(&part.changelog_topics));
+        // `is_internal_topic` checks that the name has the form that Kafka Streams gives this application's topics.
         let internal: BTreeSet<&String> =
             internal.filter(|topic| !sources.contains(topic) && is_internal_topic(&group.group_id, topic)).collect();
         if let Some(topic) = self.delete_internal_topic.iter().find(|topic| !internal.contains(topic)) {
@@ -156,6 +162,7 @@ impl StreamsGroups {
         Ok(internal.into_iter().filter(is_named).cloned().collect())
     }
 
+    /// Prints the streams groups' ids. With `--state`, it prints a table with their states.
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let list = self.state.as_deref().unwrap_or_default();
         let known =
@@ -179,6 +186,8 @@ fn source_topics(group: &StreamsGroupDescription) -> BTreeSet<&String> {
     group.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).collect()
 }
 
+/// The streams groups in these states, or in any if there are none. Fails if any broker has failed, because the list
+/// may then be incomplete.
 async fn listed(admin: &Admin, states: Vec<String>) -> Result<Vec<GroupListing>, Failure> {
     let filter = GroupFilter { states, kinds: vec![GroupKind::Streams], ..GroupFilter::default() };
     let listed = admin.list_groups(&filter).await.map_err(failure)?;

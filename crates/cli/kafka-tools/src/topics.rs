@@ -118,8 +118,8 @@ impl Topics {
         } else {
             self.delete(&admin).await
         };
-        if let Err(words) = done {
-            printed.line(format!("Error while executing topic command : {words}"));
+        if let Err(reason) = done {
+            printed.line(format!("Error while executing topic command : {reason}"));
             printed.fail();
         }
         Ok(printed)
@@ -127,8 +127,10 @@ impl Topics {
 
     /// Rejects flags that exclude each other.
     fn check(&self) -> Result<(), Failure> {
-        let unwell = self.unwell().asked();
-        let alone = |set: bool, flag: &str, fits: bool| match set && !fits {
+        // This is true if any of the filters for unhealthy partitions is given.
+        let has_health_filter = self.unwell().asked();
+        // A flag that is `set` is an error unless it `fits` the other flags.
+        let check_flag = |set: bool, flag: &str, fits: bool| match set && !fits {
             true => Err(Failure::new(format!("Option \"{flag}\" can't be used with this action"))),
             false => Ok(()),
         };
@@ -143,19 +145,20 @@ impl Topics {
             return Err(Failure::new("--topic or --topic-id is required to describe a topic"));
         }
 
-        alone(!self.config.is_empty(), "[config]", self.create)?;
-        alone(self.partitions.is_some(), "[partitions]", self.create || self.alter)?;
-        alone(self.replication_factor.is_some(), "[replication-factor]", self.create)?;
-        alone(self.replica_assignment.is_some(), "[replica-assignment]", self.create || self.alter)?;
-        alone(unwell || self.topics_with_overrides, "[under-replicated-partitions]", self.describe)?;
-        alone(unwell, "[topics-with-overrides]", !self.topics_with_overrides)?;
-        alone(self.if_exists, "[if-exists]", self.alter || self.delete || self.describe)?;
-        alone(self.if_not_exists, "[if-not-exists]", self.create)?;
-        alone(self.exclude_internal, "[exclude-internal]", self.list || self.describe)?;
-        let counted = self.partitions.is_some() || self.replication_factor.is_some();
-        alone(self.create && self.replica_assignment.is_some(), "[replica-assignment]", !counted)
+        check_flag(!self.config.is_empty(), "[config]", self.create)?;
+        check_flag(self.partitions.is_some(), "[partitions]", self.create || self.alter)?;
+        check_flag(self.replication_factor.is_some(), "[replication-factor]", self.create)?;
+        check_flag(self.replica_assignment.is_some(), "[replica-assignment]", self.create || self.alter)?;
+        check_flag(has_health_filter || self.topics_with_overrides, "[under-replicated-partitions]", self.describe)?;
+        check_flag(has_health_filter, "[topics-with-overrides]", !self.topics_with_overrides)?;
+        check_flag(self.if_exists, "[if-exists]", self.alter || self.delete || self.describe)?;
+        check_flag(self.if_not_exists, "[if-not-exists]", self.create)?;
+        check_flag(self.exclude_internal, "[exclude-internal]", self.list || self.describe)?;
+        let has_counts = self.partitions.is_some() || self.replication_factor.is_some();
+        check_flag(self.create && self.replica_assignment.is_some(), "[replica-assignment]", !has_counts)
     }
 
+    /// The filters for unhealthy partitions.
     fn unwell(&self) -> Unwell {
         Unwell {
             under_replicated: self.under_replicated_partitions,
@@ -165,6 +168,7 @@ impl Topics {
         }
     }
 
+    /// The replicas of each partition, from `--replica-assignment`. It is empty without that flag.
     fn assignment(&self) -> Result<BTreeMap<i32, Vec<i32>>, String> {
         match self.replica_assignment.as_deref() {
             None | Some("") => Ok(BTreeMap::new()),
@@ -181,12 +185,14 @@ impl Topics {
         if name.contains(['.', '_']) {
             printed.line(COLLISION);
         }
+
         if self.replication_factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
             return Err(format!("The replication factor must be between 1 and {} inclusive", i16::MAX));
         }
         if self.partitions.is_some_and(|count| count < 1) {
             return Err("The partitions must be greater than 0".to_owned());
         }
+
         let topic = NewTopic {
             name: name.clone(),
             partitions: self.partitions,
@@ -224,6 +230,7 @@ impl Topics {
         Ok(fitting.map(|topic| topic.name).collect())
     }
 
+    /// The matching names. Fails if `--topic` matches none, unless `--if-exists` is given.
     async fn existing(&self, admin: &Admin) -> Result<Vec<String>, String> {
         let found = self.matching(admin).await?;
         match self.topic.as_deref() {
@@ -234,6 +241,7 @@ impl Topics {
         }
     }
 
+    /// Raises the partition count of each matching topic.
     async fn alter(&self, admin: &Admin) -> Result<(), String> {
         let topics = self.existing(admin).await?;
         let total = self.partitions.unwrap_or_default();
@@ -241,6 +249,7 @@ impl Topics {
         let mut new = BTreeMap::new();
         for (name, outcome) in admin.describe_topics(topics).await {
             let present = outcome.map_err(|error| message(&error))?.partitions.len();
+            // The flag lists the replicas of all partitions, but the request takes only those of the new ones.
             let assignments = Some(assigned.iter().skip(present).cloned().collect()).filter(|_| !assigned.is_empty());
             new.insert(name, NewPartitions { total, assignments });
         }
@@ -250,16 +259,20 @@ impl Topics {
     async fn delete(&self, admin: &Admin) -> Result<(), String> {
         let topics = self.existing(admin).await?;
         first_failure(admin.delete_topics(topics.clone()).await.into_values())?;
+        // An owner manages a topic from a document, with `vltava apply`. This warns that it will undo the deletion.
         ownership::warn(admin, ownership::TOPIC, topics).await;
         Ok(())
     }
 
+    /// Prints the topic of `--topic-id`, or else the matching topics.
     async fn describe(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {
         let id = match self.topic_id.as_deref().map(str::parse::<Uuid>) {
             None => None,
+            // The zero id counts as no id.
             Some(Ok(id)) => Some(id).filter(|id| *id != Uuid::ZERO),
             Some(Err(error)) => return Err(error.to_string()),
         };
+        // A recording client collects its failed reads, for the warnings at the end.
         let admin = &admin.recording(&Unknowns::default());
         let outcomes: Vec<Result<DescribedTopic, AdminError>> = match id {
             Some(id) => self.by_id(admin, id).await?,
@@ -268,10 +281,11 @@ impl Topics {
                 let size = names.len();
                 let found = gather(admin, &names).await.map_err(|error| message(&error))?;
                 // Kafka's client passes the results through a map of futures, a copy of that map, and a map of results.
+                // Each of them changes the order, which these calls reproduce.
                 let hash = |(name, _): &(String, _)| java::string_hash(name);
-                let asked = java::in_hash_order(found.into_iter().collect(), size, hash);
-                let came = java::in_hash_order(java::copied(asked, hash), size, hash);
-                came.into_iter().map(|(_, outcome)| outcome).collect()
+                let futures = java::in_hash_order(found.into_iter().collect(), size, hash);
+                let results = java::in_hash_order(java::copied(futures, hash), size, hash);
+                results.into_iter().map(|(_, outcome)| outcome).collect()
             }
         };
         let live = match self.unavailable_partitions {
@@ -281,11 +295,13 @@ impl Topics {
         for outcome in outcomes {
             self.print_result(printed, &outcome.map_err(|error| message(&error))?, &live);
         }
-        // Settings that could not be read would look like an empty list.
-        warn_of_unknowns(&admin.unknowns(), &[]);
+        // Settings that could not be read would look like an empty list, so each failed read gets a warning.
+        let already_reported = &[];
+        warn_of_unknowns(&admin.unknowns(), already_reported);
         Ok(())
     }
 
+    /// The topic with this id, as a list of one. With `--if-exists`, an unknown id gives an empty list.
     async fn by_id(&self, admin: &Admin, id: Uuid) -> Result<Vec<Result<DescribedTopic, AdminError>>, String> {
         let listed = admin.list_topics().await.map_err(|error| message(&error))?;
         let found = listed.iter().any(|topic| topic.id == id && !(self.exclude_internal && topic.is_internal));
@@ -296,16 +312,20 @@ impl Topics {
         }
     }
 
+    /// Prints a topic's headline, unless a filter for unhealthy partitions is given, and the selected partitions.
+    /// `live` has the running brokers, but only with `--unavailable-partitions`.
     fn print_result(&self, printed: &mut Printed, described: &DescribedTopic, live: &BTreeSet<i32>) {
         let unwell = self.unwell();
-        let set = described.configs.iter().filter(|entry| entry.source != ConfigSource::Default);
-        if !unwell.asked() && (!self.topics_with_overrides || set.count() > 0) {
+        let non_default = described.configs.iter().filter(|entry| entry.source != ConfigSource::Default);
+        if !unwell.asked() && (!self.topics_with_overrides || non_default.count() > 0) {
             printed.line(headline(described));
         }
         if self.topics_with_overrides {
             return;
         }
         for partition in &described.topic.partitions {
+            // Besides what `is_chosen` selects, a partition is unavailable if its leader is not running, and under its
+            // minimum ISR if it has no leader.
             let led_by_dead = partition.leader.is_some_and(|leader| !live.contains(&leader));
             let lost = self.unavailable_partitions && led_by_dead;
             let leaderless = self.under_min_isr_partitions && partition.leader.is_none();
@@ -320,6 +340,8 @@ fn first_failure<V>(mut outcomes: impl Iterator<Item = Result<V, AdminError>>) -
     outcomes.try_for_each(|outcome| outcome.map(drop).map_err(|error| message(&error)))
 }
 
+/// A topic's first line. Its settings are those that are not defaults, in the order of a Java hash map as in Kafka's
+/// tool.
 fn headline(described: &DescribedTopic) -> String {
     let topic = &described.topic;
     let entries: Vec<&ConfigEntry> = described.configs.iter().collect();
@@ -337,6 +359,7 @@ fn headline(described: &DescribedTopic) -> String {
     )
 }
 
+/// A partition's line. `Elr` stands for its eligible leader replicas, and is `N/A` if the broker does not report them.
 fn line(described: &DescribedTopic, partition: &PartitionDescription) -> String {
     let known = |ids: &Option<Vec<i32>>| ids.as_deref().map_or_else(|| "N/A".to_owned(), list);
     let moved = described.moved(partition).map(|moved| {

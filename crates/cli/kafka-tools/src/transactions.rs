@@ -108,6 +108,7 @@ impl Transactions {
         let mut printed = Printed::new();
         match self.verb {
             Verb::List { duration_filter, transactional_id_pattern } => {
+                // A negative duration means no filter.
                 let open_longer_than_ms = duration_filter.filter(|ms| *ms >= 0);
                 let filter =
                     TransactionFilter { open_longer_than_ms, transactional_id_pattern, ..TransactionFilter::default() };
@@ -137,6 +138,7 @@ fn failed(what: &str, error: &AdminError) -> Failure {
     Failure::new(format!("{what}: {}", message(error)))
 }
 
+/// Prints the matching transactions. Fails if any broker has failed. An unknown coordinator is shown as -1.
 async fn list(admin: &Admin, filter: &TransactionFilter, printed: &mut Printed) -> Result<(), Failure> {
     let failed = |error: &AdminError| failed("Failed to list transactions", error);
     let listed = admin.list_transactions(filter).await.map_err(|error| failed(&error))?;
@@ -161,6 +163,7 @@ async fn list(admin: &Admin, filter: &TransactionFilter, printed: &mut Printed) 
     Ok(())
 }
 
+/// Prints the state of one transactional id as a table with one row.
 async fn describe(admin: &Admin, id: &str, printed: &mut Printed) -> Result<(), Failure> {
     let now_ms = Clock::system().now_ms();
     for outcome in admin.describe_transactions([id]).await.into_values() {
@@ -168,6 +171,7 @@ async fn describe(admin: &Admin, id: &str, printed: &mut Printed) -> Result<(), 
             failed(&format!("Failed to describe transaction state of transactional-id `{id}`"), &error)
         })?;
         let or_none = |value: Option<i64>| value.map_or_else(|| "None".to_owned(), |value| value.to_string());
+        // Kafka's tool prints the partitions in the order of a Java hash map.
         let partitions: Vec<String> =
             java::partitions(transaction.partitions).iter().map(ToString::to_string).collect();
         let row = vec![
@@ -197,6 +201,8 @@ async fn describe(admin: &Admin, id: &str, printed: &mut Printed) -> Result<(), 
     Ok(())
 }
 
+/// Prints the producers that the partition's leader knows. `broker` is the value of `--broker-id`, which must name that
+/// leader.
 async fn producers(
     admin: &Admin,
     key: &TopicPartition,
@@ -214,6 +220,7 @@ async fn producers(
     if broker.is_some() && broker != leader {
         return Err(Failure::new(format!("--broker-id: only the leader of {key} can be queried; remove the flag")));
     }
+
     for outcome in admin.describe_producers([key.clone()]).await.into_values() {
         let found = outcome
             .map_err(|error| failed(&format!("Failed to describe producers for partition {key} on leader"), &error))?;
@@ -241,6 +248,7 @@ async fn producers(
 }
 
 impl Abort {
+    /// Aborts the transaction that starts at `--start-offset`, or that of the named producer.
     async fn run(&self, admin: &Admin) -> Result<(), Failure> {
         let partition = TopicPartition::new(self.topic.as_str(), self.partition);
         let abort = match (self.start_offset, self.producer_id) {
@@ -256,6 +264,8 @@ impl Abort {
                 })?,
             (None, Some(producer_id)) => {
                 let missing = |flag: &str| Failure::new(format!("Missing required argument --{flag}"));
+                // A negative coordinator epoch becomes 0, the first one, so the broker's check of that epoch still
+                // applies.
                 AbortTransaction {
                     partition,
                     producer_id,
@@ -280,6 +290,8 @@ impl Abort {
 }
 
 impl FindHanging {
+    /// Prints the open transactions that no coordinator tracks, and whose producer has not written for the maximum
+    /// timeout.
     async fn run(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         if self.topic.is_none() && self.broker_id.is_none() {
             return Err(Failure::new(
@@ -289,6 +301,7 @@ impl FindHanging {
         if self.partition.is_some() && self.topic.is_none() {
             return Err(Failure::new("The --partition argument requires --topic to be provided"));
         }
+
         let now_ms = Clock::system().now_ms();
         let longest_ms = self.max_transaction_timeout.saturating_mul(MS_PER_MINUTE);
         let partitions = self.partitions(admin).await?;
@@ -296,6 +309,7 @@ impl FindHanging {
         if let Some((key, error)) = failed.into_iter().next() {
             return Err(Failure::new(format!("Failed to describe producers of {key}: {}", message(&error))));
         }
+
         let rows = hanging.into_iter().map(|OpenTransaction { partition, producer }| {
             vec![
                 partition.topic.to_string(),
@@ -322,18 +336,20 @@ impl FindHanging {
         Ok(())
     }
 
+    /// The partitions to search: those of `--topic` or of all topics, narrowed by `--partition` or `--broker-id`.
     async fn partitions(&self, admin: &Admin) -> Result<Vec<TopicPartition>, Failure> {
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
             return Ok(vec![TopicPartition::new(topic.as_str(), partition)]);
         }
-        let topics = client_commands::topics::named_or_all(admin, self.topic.as_slice(), true).await?;
+        let include_internal = true;
+        let topics = client_commands::topics::named_or_all(admin, self.topic.as_slice(), include_internal).await?;
         let mut keys = Vec::new();
         for (name, outcome) in admin.describe_topics(topics).await {
             let described = outcome.map_err(|error| failed("Failed to describe topics", &error))?;
-            let there = described.partitions.iter();
-            let there =
-                there.filter(|partition| self.broker_id.is_none_or(|broker| partition.replicas.contains(&broker)));
-            keys.extend(there.map(|partition| TopicPartition::new(name.as_str(), partition.partition)));
+            let selected = described.partitions.iter();
+            let selected =
+                selected.filter(|partition| self.broker_id.is_none_or(|broker| partition.replicas.contains(&broker)));
+            keys.extend(selected.map(|partition| TopicPartition::new(name.as_str(), partition.partition)));
         }
         Ok(keys)
     }

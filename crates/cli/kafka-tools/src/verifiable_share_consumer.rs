@@ -67,12 +67,14 @@ type Counts = BTreeMap<String, usize>;
 
 impl VerifiableShareConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        // A pattern with only renewals would never finish a record.
         let only_renews = self.ack_pattern.iter().all(|kind| *kind == Acknowledgement::Renew);
         if !self.ack_pattern.is_empty() && (only_renews || self.acknowledgement_mode.eq_ignore_ascii_case("auto")) {
             return Err(Failure::new(
                 "--ack-pattern needs a type besides renew, and --acknowledgement-mode sync or async",
             ));
         }
+
         let mut pairs = properties(&self.bootstrap_server, self.command_config.clone(), &[])?;
         set(&mut pairs, "group.id", &self.group_id);
         let mut consumer = ShareConsumer::new(config(pairs)?)?;
@@ -82,17 +84,21 @@ impl VerifiableShareConsumer {
             result = self.consume(&mut consumer) => result,
             () = stop.asked() => Ok(()),
         };
+
         let shutdown = async {
             let requested = print("shutdown_requested", json!({})).await;
             consumer.close().await.unwrap_or_else(|error| terminal::warn(&error.to_string()));
             requested.and(print("shutdown_complete", json!({})).await)
         };
+        // The shutdown also runs after an error. `finish` returns `None` if a second signal or the end of the grace
+        // period cuts it short, which is no failure.
         result = result.and(stop.finish(shutdown).await.unwrap_or(Ok(())));
         result.map(|()| Printed::new())
     }
 
     async fn set_offset_reset(&self, strategy: String) -> Result<(), Failure> {
-        let admin = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone()).admin()?;
+        let no_controller = None;
+        let admin = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone()).admin()?;
         let group = ConfigResource::new(ConfigResourceKind::Group, self.group_id.as_str());
         let changes = vec![ConfigChange::set("share.auto.offset.reset", strategy.clone())];
         for result in admin.alter_configs([(group, changes)], Execution::Apply).await.into_values() {
@@ -101,6 +107,8 @@ impl VerifiableShareConsumer {
         print("offset_reset_strategy_set", json!({ "offsetResetStrategy": strategy })).await
     }
 
+    /// Polls, prints and acknowledges records until `--max-messages` acknowledgements have succeeded. A negative count
+    /// means no limit.
     async fn consume(&self, consumer: &mut ShareConsumer) -> Result<(), Failure> {
         if let Some(strategy) = self.offset_reset_strategy.as_ref().filter(|strategy| !strategy.is_empty()) {
             self.set_offset_reset(strategy.to_lowercase()).await?;
@@ -123,6 +131,7 @@ impl VerifiableShareConsumer {
         Ok(())
     }
 
+    /// Prints one event with the records' offsets by partition, and with `--verbose` also one for each record.
     async fn print_records(&self, records: &[ShareRecord]) -> Result<(), Failure> {
         let text = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         let mut offsets = BTreeMap::<i32, Offsets>::new();
@@ -142,6 +151,7 @@ impl VerifiableShareConsumer {
     }
 
     /// Removes the records that it does not renew, and returns the number of successful acknowledgements.
+    /// `round` counts the earlier rounds of these records. It moves a renewed record on to the pattern's next type.
     async fn acknowledge(
         &self,
         consumer: &mut ShareConsumer,
@@ -150,6 +160,7 @@ impl VerifiableShareConsumer {
     ) -> Result<usize, Failure> {
         let mut sent = BTreeMap::<TopicPartition, (Offsets, Counts)>::new();
         for record in std::mem::take(records) {
+            // An empty pattern gives no index, and every record is then accepted.
             let index = (record.offset as usize + round).checked_rem(self.ack_pattern.len());
             let kind = index.map_or(Acknowledgement::Accept, |index| self.ack_pattern[index]);
             let (offsets, counts) = sent.entry(record.partition.clone()).or_default();
@@ -166,6 +177,7 @@ impl VerifiableShareConsumer {
             }
         }
 
+        // The commit sends the acknowledgements. Its error has a code for each partition that has failed.
         let errors = consumer.commit().await.err().map(|error| error.partitions).unwrap_or_default();
         let mut total = 0;
         for (key, (offsets, counts)) in sent {

@@ -32,14 +32,17 @@ struct Response {
 }
 
 /// Sends those of these parts that the host has. Returns their states afterwards.
+/// A part is one of a host's two processes, the node or the Connect worker. The bundle has the files of each.
 pub(super) fn install(host: &Host, parts: &[Part], flags: &[&'static str]) -> Result<BTreeMap<Part, State>, Failure> {
     let bundle = host.bundle(parts)?;
     let output = run(host, &serde_json::to_vec(&bundle)?, flags)?;
+    // Only a response with a state for exactly the parts that were sent counts as an installation.
     let states = response(host, &output)?.parts.filter(|states| states.keys().eq(bundle.keys()));
     states.ok_or_else(|| did_not_run(host, &output))
 }
 
 /// Reads the hosts' stamps, and sends them nothing. Also returns the failure of each host that has not responded.
+/// A stamp is what a host stores about its last deployment. It reveals that the local directory is an older copy.
 pub(super) fn read_stamps(hosts: &[Host]) -> (Stamps, BTreeMap<String, Failure>) {
     let mut stamps = Stamps::default();
     let mut failures = BTreeMap::new();
@@ -52,17 +55,21 @@ pub(super) fn read_stamps(hosts: &[Host]) -> (Stamps, BTreeMap<String, Failure>)
     (stamps, failures)
 }
 
+/// Adds the host's stamp to `stamps`, or `None` if it has none yet. A host whose version lacks stamps is left out.
 fn read_stamp(host: &Host, stamps: &mut Stamps) -> Result<(), Failure> {
-    let output = run(host, b"null", &[STAMP_FLAG])?;
+    let no_replacement = b"null";
+    let output = run(host, no_replacement, &[STAMP_FLAG])?;
     if output.status.code() == Some(WRONG_USE) && String::from_utf8_lossy(&output.stderr).contains(STAMP_FLAG) {
         warn(host, "its Vltava records no deployments, so an older copy of the directory goes unnoticed; upgrade it");
         return Ok(());
     }
+
     let mut found = response(host, &output)?.stamps.ok_or_else(|| did_not_run(host, &output))?;
     stamps.0.insert(host.name.clone(), found.pop());
     Ok(())
 }
 
+/// Stores a new stamp on the host, provided that the host still has the one that `replacement` expects.
 pub(super) fn replace_stamp(host: &Host, replacement: &Replacement) -> Result<(), Failure> {
     let output = run(host, &serde_json::to_vec(replacement)?, &[STAMP_FLAG])?;
     response(host, &output)?.stamps.map(drop).ok_or_else(|| did_not_run(host, &output))
@@ -96,8 +103,9 @@ fn warn(host: &Host, warning: &str) {
     terminal::warn(&format!("{}: {}", host.name, terminal::visible(warning)));
 }
 
+/// Parses the output of `install`. Fails with the error that the host reports, with its control characters escaped.
 fn response(host: &Host, output: &Output) -> Result<Response, Failure> {
-    // A login script may print something first.
+    // A login script may print something first, so each `{` is tried as the start of the document.
     let printed = String::from_utf8_lossy(&output.stdout);
     match printed.match_indices('{').find_map(|(start, _)| serde_json::from_str(&printed[start..]).ok()) {
         Some(Response { error: Some(error), .. }) => Err(Failure::new(terminal::inert(&error)).about(&host.name)),
@@ -106,6 +114,7 @@ fn response(host: &Host, output: &Output) -> Result<Response, Failure> {
     }
 }
 
+/// The failure for a run that gave no usable response, because of `ssh` itself or of the Vltava on the host.
 fn did_not_run(host: &Host, output: &Output) -> Failure {
     let complaint = String::from_utf8_lossy(&output.stderr);
     let remedy = match output.status.code() {

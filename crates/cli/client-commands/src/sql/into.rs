@@ -25,7 +25,8 @@ const START_WORKER: &str = "a node has a worker with `--set vltava.connect.liste
 const QUERY_KEYS: [&str; 9] =
     ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "alert", "text.columns", "errors.tolerance"];
 
-/// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
+/// Returns the existing configuration with the query keys of `new`. Its secrets survive: the worker shows them as
+/// `[hidden]`, and keeps the stored ones when it gets that back.
 fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
     new.retain(|key, _| QUERY_KEYS.contains(&key.as_str()));
     let kept = existing.as_object().into_iter().flatten().filter(|(key, _)| !QUERY_KEYS.contains(&key.as_str()));
@@ -33,6 +34,7 @@ fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>
     new
 }
 
+/// Adds a remedy to the first request's failure, whose likely cause is a missing login or the worker's address.
 fn explain_first_request(problem: Problem) -> Failure {
     Failure::new(if problem.message.contains("401 Unauthorized") {
         format!("{problem}; {}", http::login_remedy(CONNECT_URL_KEY))
@@ -41,7 +43,8 @@ fn explain_first_request(problem: Problem) -> Failure {
     })
 }
 
-/// The first request that is denied only reads, so the worker names a permission that would not be enough.
+/// Names the permission that the whole command needs. The first request that is denied only reads, so the worker's own
+/// message names one that would not be enough.
 fn explain_denial(problem: Problem) -> Failure {
     if problem.code != Some(ErrorCode::ClusterAuthorizationFailed) {
         return Failure::new(problem);
@@ -53,6 +56,7 @@ fn explain_denial(problem: Problem) -> Failure {
 }
 
 /// A connector has neither the caller's principal nor, on a worker with an identity, the worker's.
+/// So this note names the ACLs that it needs to read `inputs` and to write `topic`.
 fn needed_grants(inputs: &[String], topic: &str) -> String {
     let grant = |role: &str, topics: &[String]| {
         let flags: String = topics.iter().map(|topic| format!(" --topic={topic}")).collect();
@@ -68,6 +72,8 @@ fn needed_grants(inputs: &[String], topic: &str) -> String {
 }
 
 impl Sql {
+    /// Creates the connector that runs the statement `text` after each step of time and writes its rows to `topic`.
+    /// With `--replace`, it changes the query of an existing one.
     pub(super) async fn create_connector(
         &self,
         settings: &Settings,
@@ -83,12 +89,14 @@ impl Sql {
         let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
         if let Some(existing) = &existing {
+            // These two keys identify the configuration of a query connector.
             if existing.get("query").is_none() || existing.get("every.ms").is_none() {
                 return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
             }
             if !self.replace {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
+
             config = replace_query(existing, config);
             if config.get("typed.json").is_none_or(|value| !value.eq_ignore_ascii_case("true")) {
                 terminal::warn(
@@ -97,6 +105,8 @@ impl Sql {
                 );
             }
 
+            // `--replace` resets each query key whose flag is not repeated, so the user is warned of each one that is
+            // lost.
             let had_longer_window =
                 existing.get("window.ms").is_some_and(|window_ms| Some(window_ms) != existing.get("every.ms"));
             if had_longer_window && schedule.window_ms == schedule.every_ms {
@@ -116,23 +126,28 @@ impl Sql {
             if self.replace {
                 terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
             }
+            // The task starts a moment later. A fixed start keeps it from missing the records written in between.
             connector::start_at_creation(&mut config, runtime::Clock::system().now_ms());
         }
 
         let admin = self.connect.admin()?;
+        // The topic's schema validation must not reject every row of this connector.
         let validation = connector::check_validation(&admin, topic, &config).await;
         if let Some(warning) = validation.map_err(|error| Failure::new(error.message))? {
             terminal::warn(&warning);
         }
 
+        // A backfill is a start in the past. It is examined before the connector exists, which may create the topic.
         let backfill = Backfill::of(&admin, &check, schedule, runtime::Clock::system().now_ms()).await;
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;
+        // The topic is created only after the worker has accepted the connector, so a rejected one leaves no topic.
         if existing.is_none()
             && let Some(warning) = connector::create_topic(&admin, topic).await
         {
             terminal::warn(&warning);
         }
+        // The rows of past steps have past timestamps, so a new topic may need a longer retention to keep them.
         if let Some(backfill) = backfill
             && let Some(warning) = backfill.keep_rows(&admin).await
         {
@@ -144,11 +159,13 @@ impl Sql {
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
         // These notes are left out only if they are known not to apply.
+        // The ACLs themselves are not needed. `SecurityDisabled` shows that the cluster has no authorizer.
         let acls = admin.describe_acls(&AclFilter::default()).await;
         if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
             report.line(needed_grants(&Vec::from_iter(check.inputs), topic));
         }
 
+        // Stored offsets override the configured start, and they may be those of an earlier connector of this name.
         let expects_new_start = existing.is_none() || schedule.from_ms.is_some();
         if expects_new_start && !matches!(worker.has_offsets(name).await, Ok(false)) {
             report.line(format!(
@@ -168,10 +185,12 @@ impl Sql {
         if !self.registry.is_given() && connection::inherits_login(settings) {
             return;
         }
+
         let stored = config.get(URL_KEY).map(|urls| without_credentials(urls));
+        // If no registry is named or stored, brokers that run without a configuration file imply the local default one.
         let is_local = connection::is_local(settings) && stored.is_none();
-        let own = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
-        let Some(given) = own.map(connection::with_schemes) else { return };
+        let callers_urls = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
+        let Some(given) = callers_urls.map(connection::with_schemes) else { return };
         let urls = without_credentials(&given);
 
         match stored {
@@ -197,6 +216,8 @@ impl Sql {
     }
 
     /// Prints the statement's warnings, and returns the finished check.
+    /// The check binds the statement to its topics with the caller's credentials, so a mistake shows before the
+    /// connector exists. `target` is the topic for the rows.
     async fn check_query(
         &self,
         settings: &Settings,
@@ -207,6 +228,8 @@ impl Sql {
     ) -> Result<Check, Failure> {
         let mut check = Check::new(target);
         let mut run = self.start(settings, options, Check::task(text, schedule))?;
+        // The block catches the early returns, so that the run is stopped and its warnings are printed after an error
+        // too.
         let outcome: Result<(), Failure> = async {
             while let Some(event) = run.next().await.map_err(explain)? {
                 check.take(event).map_err(|error| Failure::usage(error.message))?;
@@ -222,11 +245,13 @@ impl Sql {
         outcome.map(|()| check)
     }
 
-    /// A worker of another cluster would run the query over other topics.
+    /// Returns a client of the Connect worker. It rejects a worker of another cluster, which would run the query over
+    /// other topics.
     async fn worker_of_cluster(&self, settings: &Settings) -> Result<ConnectClient, Failure> {
         let worker = self.worker.client_or_default(settings)?;
         let of_worker = worker.cluster_id().await.map_err(explain_first_request)?;
-        let of_brokers = self.connect.admin()?.describe_cluster(false).await?.cluster_id;
+        let include_fenced = false;
+        let of_brokers = self.connect.admin()?.describe_cluster(include_fenced).await?.cluster_id;
         if of_worker.is_some_and(|id| id != of_brokers) {
             return Err(Failure::new(
                 "the Connect worker belongs to another cluster; name this one's with --connect-url",

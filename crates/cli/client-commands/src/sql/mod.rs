@@ -113,6 +113,7 @@ pub struct Sql {
 }
 
 /// A statement may start with a comment, which a misspelt flag must not pass for.
+/// A comment needs a line break before the statement, so a single line that starts with `-` is taken for a flag.
 fn statement(text: &str) -> Result<String, String> {
     match text.starts_with('-') && !text.contains('\n') {
         true => Err("this is neither a flag of the command nor a statement".to_owned()),
@@ -122,6 +123,7 @@ fn statement(text: &str) -> Result<String, String> {
 
 /// Numbers are offsets, as in `consume`, unless they are too large to be.
 fn point(text: &str) -> Result<Point, String> {
+    // As a time in milliseconds, this is in September 2001.
     const FIRST_TIME_MS: i64 = 1_000_000_000_000;
     match text.parse::<i64>() {
         _ if text == "earliest" => Ok(Point::Offset(0)),
@@ -147,6 +149,7 @@ impl Sql {
                 (Some(schedule), Some(topic)) => {
                     self.create_connector(&settings, options, text, &schedule, topic).await
                 }
+                // A standing query runs again after each step of time, until it is stopped.
                 (Some(schedule), None) => self.print(&settings, options, Task::Standing(text, schedule)).await,
                 (None, _) => self.print(&settings, options, Task::Once(text)).await,
             }
@@ -160,28 +163,34 @@ impl Sql {
         }
     }
 
+    /// When the query runs. `None` without `--every`, for a query that runs once.
     fn schedule(&self) -> Result<Option<Schedule>, Failure> {
         let Some(every_ms) = self.every else { return Ok(None) };
         let from_ms = match self.from {
             None => None,
             Some(Point::Time(time_ms)) => Some(time_ms),
+            // This is `earliest`. In a schedule, the time 0 stands for that of the topics' first record.
             Some(Point::Offset(0)) => Some(0),
             Some(Point::Offset(_)) => return Err(Failure::usage("with --every, --from is earliest, a time or an age")),
         };
         let delay_ms = self.delay.unwrap_or(Schedule::DEFAULT_DELAY_MS);
+        // A position is where an earlier run has ended, and this command resumes none.
         let schedule =
             Schedule { every_ms, window_ms: self.window.unwrap_or(every_ms), delay_ms, from_ms, position: None };
         schedule.check().map_err(Failure::usage)?;
         Ok(Some(schedule))
     }
 
+    /// Which records the query reads, and within which limits.
     fn options(&self) -> Result<Options, Failure> {
+        // An offset and a time cannot be compared, so only bounds of the same kind are checked.
         if let (Some(Point::Time(from)), Some(Point::Time(to))) | (Some(Point::Offset(from)), Some(Point::Offset(to))) =
             (self.from, self.to)
             && to < from
         {
             return Err(Failure::usage("--to is before --from"));
         }
+
         let mut filter = Filter::default();
         for expression in &self.filter {
             filter.require_expression(expression).map_err(|error| Failure::usage(error).about("--filter"))?;
@@ -191,6 +200,7 @@ impl Sql {
         limits.memory_bytes = self.max_memory.map_or(limits.memory_bytes, |bytes| bytes as u64);
         limits.disk_bytes = self.max_disk.map_or(limits.disk_bytes, |bytes| bytes as u64);
         Ok(Options {
+            // With `--every`, the schedule has the start. Offset 0 is `earliest`, which is no bound.
             from: self.from.filter(|from| self.every.is_none() && *from != Point::Offset(0)),
             to: self.to,
             has_untyped_json: false,
@@ -205,12 +215,17 @@ impl Sql {
         })
     }
 
+    /// Starts the task with the caller's credentials. The returned run yields its events.
     fn start(&self, settings: &Settings, options: Options, task: Task) -> Result<Run, Failure> {
+        // Without a named registry, the query tries that of a local cluster, which may not exist.
         let registry = connection::named(settings)?.or_else(|| connection::unnamed(settings));
+        // Masks would hide values from the caller.
         let cluster = Cluster { admin: self.connect.admin()?, registry, masks: None };
-        Run::start(cluster, options, task, false).map_err(explain)
+        let is_background = false;
+        Run::start(cluster, options, task, is_background).map_err(explain)
     }
 
+    /// Prints a topic's columns, their types, and whether `SELECT *` includes them.
     async fn describe(&self, settings: &Settings, options: Options, topic: &str) -> Result<ExitCode, Failure> {
         let mut run = self.start(settings, options, Task::Describe(topic.to_owned()))?;
         let mut table = Table::new(&["COLUMN", "TYPE", "IN *"]);
@@ -218,7 +233,8 @@ impl Sql {
         while let Some(event) = run.next().await.map_err(explain)? {
             match event {
                 Event::Table { mut columns, .. } => {
-                    // The fields come first, because a user looks for those.
+                    // The fields of the values are moved before the columns that every topic has, such as `_key`,
+                    // because a user looks for those.
                     let common = columns.iter().filter(|column| column.field.is_none()).count();
                     columns.rotate_left(common);
                     for column in columns {
@@ -245,6 +261,7 @@ impl Sql {
         Ok(report.print(self.connect.json)?)
     }
 
+    /// Runs the query and prints its rows, until the result ends or a stop signal arrives.
     async fn print(&self, settings: &Settings, options: Options, task: Task) -> Result<ExitCode, Failure> {
         let form = if self.csv {
             Form::Csv
@@ -260,16 +277,18 @@ impl Sql {
 
         let outcome = tokio::select! {
             outcome = output.print_all(&mut run) => outcome,
-            // An incomplete result looks like a complete one.
+            // A signal is the normal end of a standing query. Any other query fails, because its incomplete result
+            // would look like a complete one.
             () = stop.asked() => is_standing.then_some(()).ok_or_else(|| Failure::new("interrupted before the last row")),
         };
         output.end_progress();
+        // `finish` waits for the query to stop, unless a second signal arrives or the grace period ends.
         stop.finish(run.stop()).await;
         outcome.map(|()| ExitCode::SUCCESS)
     }
 }
 
-/// Adds the flags that help.
+/// Converts a query's error into a failure that names the flags that can avoid it.
 fn explain(error: topic_sql::Error) -> Failure {
     let remedy = match error.kind {
         _ if error.lacks_registry() => "; give --registry",

@@ -27,10 +27,12 @@ pub(super) enum Form {
     Csv,
 }
 
+/// The printer of one query. A standing query is one that runs again after each step of time, with `--every`.
 pub(super) struct Output {
     form: Form,
     /// The length of a step, if the query is a standing one.
     every_ms: Option<i64>,
+    /// How many more rows may be printed. `None` is no limit.
     rows_left: Option<u64>,
     columns: Vec<String>,
     /// The same for [`Table`], which takes only constant names.
@@ -49,6 +51,7 @@ pub(super) struct Output {
     /// Whether standard output is a file, and whether a cell in it has got an apostrophe.
     is_file: bool,
     has_guarded: bool,
+    /// The output that is not written yet.
     text: String,
     has_rows: bool,
     shows_progress: bool,
@@ -84,10 +87,12 @@ impl Output {
     pub(super) async fn print_all(&mut self, run: &mut Run) -> Result<(), Failure> {
         while let Some(event) = run.next().await.map_err(explain)? {
             let is_step = matches!(event, Event::Step(_));
+            // `Event::Step` is the end of a step.
             self.take(event);
+            // Text is gathered into large writes, but it is not held back while the query has no further event ready.
             if self.text.len() >= BUFFER_BYTES || (!self.text.is_empty() && run.is_idle()) || is_step {
-                let is_read = self.flush().await?;
-                if !is_read || (is_step && self.rows_left == Some(0)) {
+                let is_open = self.flush().await?;
+                if !is_open || (is_step && self.rows_left == Some(0)) {
                     return Ok(());
                 }
             }
@@ -101,21 +106,26 @@ impl Output {
         Ok(())
     }
 
+    /// Writes the gathered text. Returns false if the reader has closed standard output.
     async fn flush(&mut self) -> Result<bool, Failure> {
+        // Rows on a terminal would run into the progress line.
         if !self.text.is_empty() && !self.is_file {
             self.end_progress();
         }
         Ok(write(std::mem::take(&mut self.text).into_bytes()).await?)
     }
 
+    /// Handles one event of the query. Rows and headers are only buffered, until `flush`.
     fn take(&mut self, event: Event) {
         match event {
+            // A standing query can report its columns again, which needs no second header.
             Event::Columns(names) if names == self.columns => {}
             Event::Columns(names) => self.start(names),
             Event::TimeColumns(times) => self.times = times,
             Event::Row(_) if self.rows_left == Some(0) => {}
             Event::Row(values) => self.add_row(values),
             Event::Progress { records, offsets } if self.every_ms.is_none() => {
+                // A tick is a progress report that arrives while rows wait. Enough of them print those rows early.
                 self.buffered_ticks += u32::from(!self.buffered.is_empty());
                 if self.buffered_ticks >= TABLE_TICKS {
                     self.add_table();
@@ -131,8 +141,10 @@ impl Output {
         }
     }
 
+    /// Begins a result with these columns. In CSV, it adds the header line.
     fn start(&mut self, columns: Vec<String>) {
         let step = self.every_ms.map(|_| STEP_COLUMN);
+        // The names are leaked, because a `Table` takes only `'static` ones.
         self.header = step.into_iter().chain(columns.iter().map(|name| &*terminal::visible(name).leak())).collect();
         if self.form == Form::Csv {
             // A statement that selects `:end` has that column already.
@@ -143,6 +155,7 @@ impl Output {
         self.columns = columns;
     }
 
+    /// Adds a row to the output. For a table, it waits in the buffer until the widths of the columns are decided.
     fn add_row(&mut self, mut values: Vec<Value>) {
         self.has_rows = true;
         self.rows_left = self.rows_left.map(|left| left - 1);
@@ -169,6 +182,7 @@ impl Output {
 
     /// As in `consume`, a pipe gets the exact text, and a file is safe to open in a spreadsheet.
     fn add_csv(&mut self, values: &[Value]) {
+        // In a file, a cell is guarded with an apostrophe if it looks like a formula. The user is warned once.
         let (cells, guarded): (Vec<String>, Vec<bool>) = values.iter().map(|value| value.csv(self.is_file)).unzip();
         if guarded.contains(&true) && !std::mem::replace(&mut self.has_guarded, true) {
             self.warn("text that a spreadsheet would run as a formula gets an apostrophe; a pipe gets the exact text");
@@ -177,13 +191,14 @@ impl Output {
         self.text.push('\n');
     }
 
-    /// The header is left out if the previous table has the same.
+    /// Formats the buffered rows as a table. The header is left out if the previous table has the same.
     fn add_table(&mut self) {
         if self.buffered.is_empty() {
             return;
         }
         self.buffered_bytes = 0;
         self.buffered_ticks = 0;
+
         let cells = |values: Vec<Value>| {
             let columns = self.columns.iter().zip(&self.times);
             let cells = values.iter().zip(columns).map(|(value, (name, is_time))| value.display(name, *is_time));
@@ -196,7 +211,8 @@ impl Output {
             table.row(row);
         }
 
-        // A number that is cut would be another number.
+        // A table that is too wide is printed with a line for each column, because a number that is cut would be
+        // another number.
         if self.header.len() > 1 && terminal::width().is_some_and(|width| table.width() > width) {
             self.last_header.clear();
             for row in rows.iter() {
@@ -204,7 +220,9 @@ impl Output {
             }
             return;
         }
-        let text = table.text(None);
+
+        let no_width_limit = None;
+        let text = table.text(no_width_limit);
         let (header, rows) = text.split_once('\n').unwrap_or_default();
         self.text += if header == self.last_header { rows } else { &text };
         header.clone_into(&mut self.last_header);
@@ -219,7 +237,9 @@ impl Output {
         self.text.push('\n');
     }
 
+    /// Formats the rows of a finished step, and reports when the query falls behind its schedule or has caught up.
     fn end_step(&mut self, step: &Step) {
+        // A step without a window has not run the statement, and has only moved the query's position.
         if step.window_ms.is_none() {
             return;
         }

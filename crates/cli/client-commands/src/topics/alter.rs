@@ -41,13 +41,16 @@ impl Alter {
         for (name, outcome) in admin.create_partitions(BTreeMap::from([(self.topic, new)]), execution).await {
             match outcome {
                 Ok(()) => {
+                    // A doubt is a warning about a value that is valid but probably not meant.
                     if let Some(doubt) = health::doubts::partitions(self.partitions) {
                         terminal::warn(&doubt);
                     }
+                    // An owner manages the topic from a document, with `vltava apply`. It cannot remove partitions, so
+                    // its runs can fail until the document has the new number.
                     let remedy = "its document has the new number of partitions";
                     crate::ownership::warn_of_conflict(admin, crate::ownership::TOPIC, &name, remedy).await;
-                    let said = if self.validate_only { "would have" } else { "has" };
-                    report.line(format!("{name}: {said} {}", terminal::output::counted(self.partitions, "partition")));
+                    let verb = if self.validate_only { "would have" } else { "has" };
+                    report.line(format!("{name}: {verb} {}", terminal::output::counted(self.partitions, "partition")));
                     let altered = !self.validate_only;
                     report.set("topics", json!([{ "name": name, "partitions": self.partitions, "altered": altered }]));
                 }

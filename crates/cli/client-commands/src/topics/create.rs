@@ -56,12 +56,15 @@ impl Create {
         }
 
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
+        // A layout is what a topic passes on: its partition count, its replication factor and its configuration.
         let model = match &self.like {
             Some(topic) => Some(Layout::of(admin, topic).await?),
             None => None,
         };
         let topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name, model.as_ref())).collect();
 
+        // Doubts are warnings about values that are valid but probably not meant. All topics get the same values, so
+        // the doubts of the last one are printed once.
         let mut doubts = Vec::new();
         let mut report = Report::new();
         let mut created = Vec::new();
@@ -69,14 +72,14 @@ impl Create {
             match outcome {
                 Ok(topic) => {
                     doubts = health::doubts::new_topic(&topic, &self.config);
-                    let said = if self.validate_only { "would be created" } else { "created" };
+                    let verb = if self.validate_only { "would be created" } else { "created" };
                     let partitions = topic.partitions.map(|count| match count {
                         1 => ", 1 partition".to_owned(),
                         count => format!(", {count} partitions"),
                     });
                     let factor = topic.replication_factor.map(|factor| format!(", replication factor {factor}"));
                     report.line(format!(
-                        "{name}: {said}{}{}",
+                        "{name}: {verb}{}{}",
                         partitions.unwrap_or_default(),
                         factor.unwrap_or_default()
                     ));
@@ -97,18 +100,21 @@ impl Create {
             terminal::warn(doubt);
         }
         if !created.is_empty() {
+            // This warns if the configuration enables an Iceberg table that no service would write.
             super::table_service::warn_if_missing(admin, &self.config).await;
         }
         report.set("topics", Value::Array(created));
         Ok(report)
     }
 
+    /// The request for one topic. The flags override `model`, which is the topic of `--like`.
     fn new_topic(&self, name: &str, model: Option<&Layout>) -> NewTopic {
         let mut topic = model.map_or_else(|| NewTopic::with_defaults(name), |model| model.new_topic(name));
         topic.partitions = self.partitions.or(topic.partitions);
         topic.replication_factor = self.replication_factor.or(topic.replication_factor);
         topic.assignments = self.replica_assignment.clone().unwrap_or_default();
         for (key, typed) in &self.config {
+            // `plain` turns a value with a unit, such as `7d`, into the number that the broker expects.
             topic.configs.insert(key.clone(), config::units::plain(key, typed));
         }
         topic

@@ -45,6 +45,7 @@ impl Delete {
         let mut report = Report::new();
         let mut topics = Vec::new();
         let names = self.names(admin).await?;
+        // Without `--execute`, a command with a pattern only lists its topics.
         if !self.execute && !names.is_empty() && self.topics.iter().any(|topic| is_pattern(topic)) {
             return Ok(list(admin, &names).await);
         }
@@ -67,6 +68,7 @@ impl Delete {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
+        // An owner manages a topic from a document, with `vltava apply`. This warns that it will undo the deletion.
         crate::ownership::warn(admin, crate::ownership::TOPIC, deleted).await;
         report.set("topics", Value::Array(topics));
         Ok(report)
@@ -83,7 +85,8 @@ impl Delete {
         for pattern in &patterns {
             check_slip(pattern)?;
 
-            // Services keep their state in topics such as `_schemas`, which the brokers do not mark as internal.
+            // Services keep their state in topics such as `_schemas`, which the brokers do not mark as internal. So
+            // only a pattern that starts with `^_` matches them.
             let mut matches = matching(pattern, &existing)?;
             matches.retain(|name| !name.starts_with('_') || pattern.starts_with("^_"));
             for name in matches.extract_if(.., |name| CONNECT_TOPICS.contains(&name.as_str())) {
@@ -128,6 +131,7 @@ async fn list(admin: &Admin, names: &[String]) -> Report {
     report
 }
 
+/// Whether the deletion may harm a client: the topic was used recently, or the brokers cannot rule that out.
 fn is_at_risk(topic: &Doomed) -> bool {
     topic.is_in_use || topic.is_uncertain
 }
@@ -136,6 +140,7 @@ fn state(topic: &Doomed) -> &'static str {
     if topic.is_in_use { "is in use" } else { "may be in use" }
 }
 
+/// Finds the clients and groups that use each topic, and whether it is protected from deletion.
 pub(super) async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
     terminal::progress("looking for the topics' clients and groups");
     let preview = deletion::preview(admin, names).await;
@@ -143,15 +148,17 @@ pub(super) async fn read_users(admin: &Admin, names: &[String]) -> deletion::Pre
     preview
 }
 
-/// Asks if a topic is or may be in use.
+/// Asks for confirmation if a topic is or may be in use. Fails if the user declines.
 async fn confirm(admin: &Admin, names: &[String]) -> Result<(), Failure> {
     let mut preview = read_users(admin, names).await;
+    // A protected topic cannot be deleted, so it needs no question.
     preview.topics.retain(|_, topic| !topic.is_protected);
     let Some(subject) = show_users(&preview) else { return Ok(()) };
     question::confirm(&format!("Delete {subject} with all records?"), "nothing was deleted")
 }
 
 /// Shows the users of the topics, if one is or may be in use. Returns what a question then calls the topics.
+/// `None` means that no topic is at risk, so no question is needed.
 pub(super) fn show_users(preview: &deletion::Preview) -> Option<String> {
     let (at_risk, others): (Vec<_>, Vec<_>) = preview.topics.iter().partition(|(_, topic)| is_at_risk(topic));
     let (first, _) = at_risk.first()?;
@@ -172,6 +179,7 @@ pub(super) fn show_users(preview: &deletion::Preview) -> Option<String> {
 
 /// Rejects a pattern such as `^p*`, which looks like a prefix and matches every name.
 fn check_slip(pattern: &str) -> Result<(), Failure> {
+    // No topic's name is empty or has a line break, so a pattern that matches both requires nothing of a name.
     let matches_all = regex::Regex::new(pattern).is_ok_and(|regex| regex.is_match("\n") && regex.is_match(""));
     if matches_all && !["^", "^.*"].contains(&pattern) {
         let reason = "because `*` also allows no repetition; leave it out for a prefix, or use '^.*' for all topics";

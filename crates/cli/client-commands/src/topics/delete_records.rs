@@ -41,6 +41,7 @@ pub(crate) struct DeleteRecords {
 
 impl DeleteRecords {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // Each partition gets the first offset to keep. The offset -1 deletes all of its records.
         let before = match (&self.file, &self.all) {
             (Some(file), _) => input::parsed(file, from_json)?,
             (None, Some(topic)) => {
@@ -78,9 +79,11 @@ impl DeleteRecords {
     }
 }
 
-/// Asks if a topic is or may be in use. Deletion protection does not keep records.
+/// Asks for confirmation if a topic is or may be in use, and fails if the user declines. Deletion protection does not
+/// keep records, so the question covers protected topics too.
 async fn confirm(admin: &Admin, before: &[(TopicPartition, i64)]) -> Result<(), Failure> {
     let names: Vec<String> = before.iter().map(|(key, _)| key.topic.to_string()).collect();
+    // `show_users` returns how the question names the topics, or `None` if none of them may be in use.
     let Some(subject) = show_users(&read_users(admin, &names).await) else { return Ok(()) };
 
     let amount = if before.iter().all(|(_, offset)| *offset == -1) { "all" } else { "the oldest" };
@@ -94,6 +97,7 @@ pub fn from_json(bytes: &[u8]) -> Result<Vec<(TopicPartition, i64)>, String> {
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
         return Err(format!("version {version} is not supported: use version 1"));
     }
+
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut before: Vec<(TopicPartition, i64)> = Vec::new();
     let mut seen = std::collections::BTreeSet::new();

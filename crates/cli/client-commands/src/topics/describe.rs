@@ -106,6 +106,7 @@ impl DescribedTopic {
         !self.configs.is_empty()
     }
 
+    /// The topic's `min.insync.replicas`, or Kafka's default of 1 if that could not be read.
     fn min_isr(&self) -> usize {
         let entry = self.configs.iter().find(|entry| entry.name == "min.insync.replicas");
         entry.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1)
@@ -145,6 +146,7 @@ async fn gather_with(admin: &Admin, names: &[String], need: Moves) -> Result<Eac
 }
 
 /// Everything about the topic with this id.
+/// The outer error is that of listing the reassignments, and the inner one is the topic's own.
 pub async fn gather_by_id(admin: &Admin, id: Uuid) -> Result<Result<DescribedTopic, AdminError>, AdminError> {
     let described = admin.describe_topics_by_id([id]).await.into_values();
     let named = described.map(|outcome| match outcome {
@@ -156,6 +158,7 @@ pub async fn gather_by_id(admin: &Admin, id: Uuid) -> Result<Result<DescribedTop
 }
 
 /// Adds settings and moves to descriptions.
+/// A move is a reassignment in progress. A topic whose settings cannot be read gets none.
 async fn complete(
     admin: &Admin,
     described: Each<String, TopicDescription>,
@@ -163,11 +166,15 @@ async fn complete(
 ) -> Result<Each<String, DescribedTopic>, AdminError> {
     let found = described.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| ConfigResource::topic(name));
     let mut configs = admin.describe_configs(found, DescribeConfigs::default()).await;
+
     // A replica that a move adds is outside the ISR until the move ends. With full ISRs, the moves change nothing.
     let mut partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
     let needs_moves = partitions.any(|partition| partition.isr.len() < partition.replicas.len());
+    // A recording client adds each failed read to the report's warnings. If the moves change nothing, their failure
+    // needs no warning.
     let lister = if needs_moves { admin.clone() } else { admin.unrecorded() };
-    let moves = match lister.list_partition_reassignments(None).await {
+    let all_partitions = None;
+    let moves = match lister.list_partition_reassignments(all_partitions).await {
         Ok(moves) => moves,
         // A user who may not list reassignments may still describe the topics.
         Err(AdminError::Refused {
@@ -185,6 +192,7 @@ async fn complete(
         }
         Err(error) => return Err(error),
     };
+
     let all = described.into_iter().map(|(name, outcome)| {
         let configs = configs.remove(&ConfigResource::topic(name.as_str())).and_then(Result::ok).unwrap_or_default();
         let moves = moves.range(TopicPartition::new(name.as_str(), 0)..=TopicPartition::new(name.as_str(), i32::MAX));
@@ -205,6 +213,8 @@ impl Describe {
 
         let names = named_or_all(admin, &self.topics, self.internal).await?;
         if self.topics.is_empty() {
+            // A broker silently omits the topics that the caller's ACLs hide, so this notes that the list may be
+            // incomplete.
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
 
@@ -212,6 +222,8 @@ impl Describe {
         let mut topics = Vec::new();
         let gathered = gather_with(admin, &names, Moves::Optional).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|described| &described.topic).collect();
+        // Only the long form has a timeout. It adds the extents, which are each partition's offsets and size, and the
+        // usage, which names the clients of each topic.
         let (extents, usage) = match self.detail.timeout(admin, as_json) {
             Some(timeout) => {
                 let admin = admin.within(timeout);
@@ -222,7 +234,8 @@ impl Describe {
             None => (None, None),
         };
 
-        // The filters are for an incident, in which the owners' log may be unavailable too.
+        // An owner manages a topic from a document, and its claim on the topic is stored in an internal topic. The
+        // filters are for an incident, in which that topic may be unavailable too, so they skip the owners.
         let owners =
             if unwell.asked() || found.is_empty() { Ok(Owners::default()) } else { Owners::unless_denied(admin).await };
 
@@ -253,6 +266,7 @@ impl Describe {
                     };
                     add_to_report(&mut report, &described, owner, &chosen, &tiers, extents.as_ref());
                     let mut document = document(&described, &chosen, &tiers, extents.as_ref());
+                    // A claim is orphaned if its owner has no document for the topic any more.
                     if let Some(claim) = claim {
                         document["owner"] = claim.owner.as_str().into();
                         document["orphaned"] = claim.is_orphaned().into();
@@ -275,13 +289,14 @@ impl Describe {
         if let Some(notes) = &unknown {
             crate::usage::print_unknown(&mut report, notes.clone());
         }
-        // No application may read the owners, so that is no cause for a warning.
+        // No application may read the owners, so a denial is no cause for a warning. Only the document names it.
         if let Err(sentence) = owners {
             let notes = unknown.get_or_insert_default();
             notes.push(sentence);
             report.set("unknown", notes.clone());
         }
 
+        // This adds the active conditions of these topics, which are the problems that the cluster reports about them.
         let subjects: Vec<_> =
             names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
         crate::conditions::describe(admin, &mut report, &subjects).await;
@@ -290,16 +305,20 @@ impl Describe {
 }
 
 /// The tiers of each chosen partition. A local topic has none.
+/// The tiers are the first offset on the leader's disk and the last one in remote storage.
 async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&PartitionDescription]) -> Vec<Tiers> {
     if tiers::kind(&described.configs).is_none() {
         return Vec::new();
     }
+    // A partition without a leader would delay the result until the timeout.
     let online: Vec<i32> =
         chosen.iter().filter(|partition| partition.leader.is_some()).map(|partition| partition.partition).collect();
     let found = tiers::read(&admin.within(TIERS_TIMEOUT), &described.topic.name, &online).await;
     chosen.iter().map(|partition| found.get(&partition.partition).copied().unwrap_or_default()).collect()
 }
 
+/// Adds one topic as text: a heading, its overrides, and a table of the `chosen` partitions. `tiers` is empty, or has
+/// an entry for each of them.
 fn add_to_report(
     report: &mut Report,
     described: &DescribedTopic,
@@ -358,6 +377,7 @@ fn add_to_report(
     report.table(&table, "no partitions");
 }
 
+/// One topic for `--json`. Its `configs` are null if they could not be read.
 fn document(
     described: &DescribedTopic,
     chosen: &[&PartitionDescription],
@@ -385,6 +405,7 @@ fn document(
         partition["end_offset"] = extent.end.into();
         partition["bytes"] = extent.bytes.into();
     }
+
     let configs: BTreeMap<&str, Option<&str>> =
         described.overrides().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();
     let configs = described.has_configs().then_some(configs);

@@ -26,6 +26,7 @@ impl Extent {
 pub(super) struct Extents(BTreeMap<TopicPartition, Extent>);
 
 impl Extents {
+    /// Queries the leaders for the offsets and the sizes. A failed request only leaves its values missing.
     pub(super) async fn read(admin: &Admin, topics: &[&TopicDescription]) -> Extents {
         let mut leaders = BTreeMap::new();
         for topic in topics {
@@ -51,6 +52,7 @@ impl Extents {
             let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key)?.as_ref().ok()?.offset);
             let of_leader =
                 directories.get(&leader).into_iter().flatten().flat_map(|by_path| by_path.values().flatten());
+            // A future replica is the incomplete copy of a move between log directories.
             let replica =
                 of_leader.filter_map(|directory| directory.replicas.get(&key)).find(|replica| !replica.is_future);
             let bytes = replica.map(|replica| replica.size);

@@ -19,9 +19,10 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// Reads the layout of an existing topic.
     pub(super) async fn of(admin: &Admin, topic: &str) -> Result<Layout, Failure> {
         let described = describe(admin, topic).await?;
-        // A partition that is being reassigned has additional replicas.
+        // A partition that is being reassigned has additional replicas, so the smallest count is the intended one.
         let replicas = described.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1);
         let mut layout = Layout {
             id: described.id,
@@ -46,6 +47,7 @@ impl Layout {
 
     /// The request for a topic like this one.
     pub(super) fn new_topic(&self, name: &str) -> NewTopic {
+        // The name of the topic's Iceberg table is missing from the overrides if `is_passed_on` has left it out.
         let has_own_name = self.effective.get(TABLE_NAME).is_some_and(|name| !name.is_empty());
         if has_own_name
             && !self.overrides.contains_key(TABLE_NAME)
@@ -56,13 +58,16 @@ impl Layout {
         NewTopic { configs: self.overrides.clone(), ..NewTopic::new(name, self.partitions, self.replication_factor) }
     }
 
+    /// The effective value of a key. It is empty if the broker has reported none.
     pub(super) fn value(&self, key: &str) -> &str {
         self.effective.get(key).map_or("", String::as_str)
     }
 }
 
-/// Throttles name the topic's own replicas, a dismissal is about its own records, and the demo deletes what has its mark.
+/// Whether an override also makes sense on another topic. Throttles name the topic's own replicas, a dismissal of a
+/// condition is about its own records, and `dev demo` deletes the topics that have its mark.
 fn is_passed_on(key: &str, value: &str) -> bool {
+    // Two topics cannot share an Iceberg table. A name with `{topic}` is a template, which gives each its own.
     let is_own_table = key == TABLE_NAME && !value.contains("{topic}");
     !is_own_table
         && (key, value) != super::DEMO_MARK

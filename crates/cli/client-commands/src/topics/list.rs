@@ -61,12 +61,16 @@ struct Listed {
     name: String,
     document: Value,
     /// With `--unused`.
+    /// Whether the topic was used during that time.
     used: Option<Use>,
 }
 
 impl List {
     pub(crate) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
+        // Only the long form, which is the table, has a timeout for its further columns.
         let long_timeout = self.detail.timeout(admin, as_json);
+        // The usage is what the brokers know of each topic's rates and last use. Sorting and `--unused` fail without
+        // it, but the table only shows it as unknown.
         let needs_usage = self.sort != Order::Name || self.unused.is_some();
         let usage = async {
             match long_timeout {
@@ -79,8 +83,11 @@ impl List {
         let mut topics = topics?;
         let mut usage = usage?.unwrap_or_default();
 
+        // A broker silently omits the topics that the caller's ACLs hide, so this notes that the list may be
+        // incomplete.
         crate::hidden::note(admin, security::ResourceType::Topic).await;
 
+        // The notes are sentences about what the command cannot know.
         let mut notes = std::mem::take(&mut usage.notes);
         if let Some(duration_ms) = self.unused {
             notes.extend(keep_unused(&mut topics, &usage, duration_ms, long_timeout.is_some()));
@@ -89,6 +96,7 @@ impl List {
         if long_timeout.is_some() || self.sort == Order::Size {
             details = read_details(&admin.within(long_timeout.unwrap_or(admin.timeout())), &topics).await;
         }
+        // The sort is stable, so topics of equal weight stay in the order of their names.
         topics.shared_sort_by(|a, b| {
             let [a, b] = [a, b].map(|topic| self.sort.weight(details.get(&topic.name), usage.topics.get(&topic.name)));
             b.total_cmp(&a)
@@ -112,7 +120,7 @@ impl List {
 
     /// In the order of their names.
     async fn topics(&self, admin: &Admin) -> Result<Vec<Listed>, Failure> {
-        // The brokers use the internal topics themselves.
+        // The brokers use the internal topics themselves, so those are never listed as unused.
         let has_internal = !self.exclude_internal && self.unused.is_none();
         let mut topics = Vec::new();
         for topic in admin.list_topics().await?.into_iter().filter(|topic| has_internal || !topic.is_internal) {
@@ -145,6 +153,7 @@ impl List {
                 add_to_document(document, topic);
             }
             let growth = dash(topic.and_then(|topic| topic.growth_per_day).map(bytes_cell));
+            // The first two rates are the bytes produced and the bytes fetched per second.
             let [bytes_in, bytes_out] =
                 [0, 1].map(|index| dash(topic.map(|topic| bytes_cell(topic.rates[index] as i64))));
             let last_use = if types::is_internal(name) { "-".to_owned() } else { last_use(topic, *used, usage.now_ms) };
@@ -163,6 +172,7 @@ impl Order {
         let weight = match self {
             Order::Name => None,
             Order::Size => details.and_then(|details| details.bytes).map(|bytes| bytes as f64),
+            // The sum is that of the bytes produced and the bytes fetched per second.
             Order::Rate => usage.map(|usage| f64::from(usage.rates[0] + usage.rates[1])),
             Order::Growth => usage.and_then(|usage| usage.growth_per_day).map(|bytes| bytes as f64),
         };
@@ -172,15 +182,20 @@ impl Order {
 
 /// Removes the topics in use, and returns notes on those whose use is unknown. A script could delete what it gets, so
 /// only the table keeps these.
+/// `keeps_unknown` is true for the table.
 fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_unknown: bool) -> Vec<String> {
     let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
     topics.retain_mut(|topic| {
         let known = usage.topics.get(&topic.name);
+        // Without a report on the topic, its dependents are unknown too, such as the groups and connectors that need
+        // it.
         let used =
             known.map_or(Use::Unknown(Doubt::MissingDependents), |topic| topic.use_since(usage.now_ms - duration_ms));
+        // A topic whose use is unknown gets a reason, and the topics are counted by their reasons.
         let reason = match used {
             Use::Used | Use::Unused => None,
             Use::New => Some(format!("created within the last {}", format_duration(duration_ms))),
+            // The brokers' record of uses does not reach back far enough.
             Use::Unknown(Doubt::ShortHistory) => {
                 let remedy = if keeps_unknown { "; until then, judge by LAST USE and delete by name" } else { "" };
                 known.map(|topic| short_history(topic, duration_ms, usage.now_ms) + remedy)
@@ -201,9 +216,11 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
     unknown.into_iter().map(note).collect()
 }
 
-/// The cause, and when it ends. It suggests no shorter period, because that would list topics that are used rarely.
+/// Explains why the brokers' record of uses is shorter than `duration_ms`, and when it will be long enough. It suggests
+/// no shorter period, because that would list topics that are used rarely.
 fn short_history(topic: &TopicUsage, duration_ms: i64, now_ms: i64) -> String {
     let end = match topic.cause {
+        // A broker that has served clients does not report them. Its return can complete the record earlier.
         Cause::Absent(_) => "when that broker reports again, or ",
         Cause::Start | Cause::NewTracker(_) | Cause::Crash(_) => "",
     };
@@ -211,9 +228,12 @@ fn short_history(topic: &TopicUsage, duration_ms: i64, now_ms: i64) -> String {
     format!("{}; this ends {end}in {wait}", topic.history_limit(now_ms))
 }
 
+/// The cell LAST USE. `used` is the verdict of `--unused`, if that flag is given.
 fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {
     let Some(topic) = topic else { return "unknown".to_owned() };
-    let quiet_ms = now_ms - topic.known_since_ms;
+    // The brokers know every use since `known_since_ms`. After a crash, they also know those since `observed_since_ms`,
+    // except for the ones just before the crash.
+    let known_for_ms = now_ms - topic.known_since_ms;
     if let Some(since_ms) = topic.observed_since_ms.filter(|_| used == Some(Use::Unknown(Doubt::ShortHistory))) {
         // An older use may not be the last one.
         return match topic.last.latest_ms().filter(|at_ms| *at_ms >= since_ms) {
@@ -223,11 +243,11 @@ fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> Strin
     }
     match (used, topic.last.latest_ms()) {
         (Some(Use::New | Use::Unknown(Doubt::ShortHistory)), _) => {
-            format!("unknown (known for {})", format_duration(quiet_ms))
+            format!("unknown (known for {})", format_duration(known_for_ms))
         }
         (Some(Use::Unknown(doubt)), _) => format!("unknown ({})", doubt.text()),
         (_, Some(at_ms)) => ago(Some(at_ms), now_ms),
-        (Some(Use::Unused), None) => format!("none in {}", format_duration(quiet_ms)),
+        (Some(Use::Unused), None) => format!("none in {}", format_duration(known_for_ms)),
         (_, None) => "unknown".to_owned(),
     }
 }
@@ -240,6 +260,7 @@ struct Details {
     bytes: Option<i64>,
 }
 
+/// The columns of the long form. A topic that cannot be described has no entry.
 async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Details> {
     let described = admin.describe_topics(topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>()).await;
     let found: Vec<&TopicDescription> = described.values().flatten().collect();
@@ -249,7 +270,7 @@ async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Deta
     for topic in found {
         let details = Details {
             partitions: Some(topic.partitions.len()),
-            // A partition that is being reassigned has more replicas.
+            // A partition that is being reassigned has more replicas, so the smallest count is the intended one.
             replicas: topic.partitions.iter().map(|partition| partition.replicas.len()).min(),
             records: extents.sum(topic, Extent::offsets),
             bytes: extents.sum(topic, |extent| extent.bytes),

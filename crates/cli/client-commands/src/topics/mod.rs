@@ -53,6 +53,7 @@ impl Topics {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Topics { mut connect, verb } = self;
+        // A destructive command names its cluster if the current profile has chosen it.
         connect.is_destructive = matches!(verb, Verb::Alter(_) | Verb::Delete(_) | Verb::DeleteRecords(_));
         match verb {
             Verb::Create(verb) => connect.run(async |admin| verb.run(&admin).await),

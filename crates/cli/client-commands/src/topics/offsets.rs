@@ -41,24 +41,32 @@ impl Offsets {
         Ok(report)
     }
 
+    /// The partitions that the arguments select. A topic that cannot be described becomes a failure in `report`.
     async fn partitions(&self, admin: &Admin, report: &mut Report) -> Result<Vec<TopicPartition>, Failure> {
         let names: Vec<String> = self.topics.iter().map(|(name, _)| name.clone()).collect();
-        let names = named_or_all(admin, &names, false).await?;
+        let include_internal = false;
+        let names = named_or_all(admin, &names, include_internal).await?;
         if self.topics.is_empty() {
+            // A broker silently omits the topics that the caller's ACLs hide, so this notes that the list may be
+            // incomplete.
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
+
+        // A topic can be named several times. A mention without partitions is `None`, and selects all of them.
         let mut selections: BTreeMap<&str, Vec<&Option<Vec<i32>>>> = BTreeMap::new();
         for (topic, numbers) in self.topics.iter() {
             selections.entry(topic).or_default().push(numbers);
         }
+
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(names).await {
             let asked = selections.remove(name.as_str()).unwrap_or_default();
             match outcome {
                 Ok(topic) => {
                     let all = topic.partitions.iter().map(|partition| partition.partition);
-                    let chosen: Vec<i32> = match asked.iter().all(|some| some.is_some()) && !asked.is_empty() {
-                        true => asked.into_iter().flat_map(|some| some.clone().unwrap_or_default()).collect(),
+                    let chosen: Vec<i32> = match asked.iter().all(|selection| selection.is_some()) && !asked.is_empty()
+                    {
+                        true => asked.into_iter().flat_map(|selection| selection.clone().unwrap_or_default()).collect(),
                         false => all.collect(),
                     };
                     partitions.extend(chosen.into_iter().map(|index| TopicPartition::new(name.as_str(), index)));
@@ -73,6 +81,7 @@ impl Offsets {
         if self.committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
     }
 
+    /// Adds each partition's offset for `spec`, which is the value of `--at`.
     async fn one(&self, admin: &Admin, partitions: Vec<TopicPartition>, spec: OffsetSpec, report: &mut Report) {
         let asked = partitions.into_iter().map(|partition| (partition, spec));
         let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "TIME"]);
@@ -94,6 +103,7 @@ impl Offsets {
         report.set("offsets", Value::Array(rows));
     }
 
+    /// Adds each partition's first offset and the offset of its next record.
     async fn both_ends(&self, admin: &Admin, partitions: Vec<TopicPartition>, report: &mut Report) {
         let ask = |spec| {
             let asked = partitions.iter().map(move |partition| (partition.clone(), spec));
@@ -101,6 +111,7 @@ impl Offsets {
         };
         let mut first = ask(OffsetSpec::Earliest).await;
         let next = ask(OffsetSpec::Latest).await;
+
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST", "NEXT", "RECORDS"]);
         let mut rows = Vec::new();
         for (key, next) in next {

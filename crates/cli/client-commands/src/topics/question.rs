@@ -34,6 +34,7 @@ pub(crate) fn show(lines: &[String]) {
 }
 
 /// Fails with `outcome` unless the reply is yes.
+/// `outcome` says what a refusal means, such as "nothing was deleted".
 pub(crate) fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     io::stderr().write_all(format!("{question} [y/N] ").as_bytes())?;
     let mut reply = Vec::new();

@@ -14,8 +14,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// `configs` are those that a topic has just been given.
 pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)]) {
     let enables = configs.iter().any(|(key, value)| key == ENABLE_KEY && value.trim().eq_ignore_ascii_case("true"));
+    // Only a certain "no" is worth a warning. An unrecorded client keeps this lookup's failures out of the report.
     if enables && tokio::time::timeout(LOOKUP_TIMEOUT, has_service(&admin.unrecorded())).await == Ok(Some(false)) {
-        // A process of its own joins the group only when it has found its first topic.
+        // A table service outside the brokers joins the group only when it has found its first topic, so one may run
+        // all the same.
         terminal::warn(&format!(
             "no broker runs the table service, and no other process writes tables yet: unless one runs, add \
              `{LISTENER_KEY}=localhost:8181` to a node, with `vltava.store.url=URL` if it has no store, and restart it, \
@@ -24,9 +26,11 @@ pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)])
     }
 }
 
-/// `None` if the cluster does not say, as for a principal without the ACLs.
+/// Whether a broker has the table service's listener, or a process is in the services' group. `None` if the cluster
+/// does not say, as for a principal without the ACLs.
 async fn has_service(admin: &Admin) -> Option<bool> {
-    let nodes = admin.describe_cluster(false).await.ok()?.nodes;
+    let include_fenced = false;
+    let nodes = admin.describe_cluster(include_fenced).await.ok()?.nodes;
     let brokers = nodes.iter().map(|described| ConfigResource::broker(described.node.id));
     for entries in admin.describe_configs(brokers, DescribeConfigs::default()).await.into_values() {
         if entries
@@ -37,8 +41,10 @@ async fn has_service(admin: &Admin) -> Option<bool> {
             return Some(true);
         }
     }
+
     let groups = admin.list_groups(&GroupFilter::default()).await.ok()?;
     let has_members = groups.found.iter().any(|group| group.protocol_type == PROTOCOL && group.state != "Empty");
+    // A broker that has failed to list its groups may be the coordinator of that group.
     (has_members || groups.failed.is_empty()).then_some(has_members)
 }
 

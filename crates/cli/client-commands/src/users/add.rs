@@ -51,6 +51,8 @@ pub(super) struct Add {
 }
 
 impl Add {
+    /// Creates the user, its ACLs and its files. For a user that exists, it keeps the password and adds what is
+    /// missing.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let Add { user, role, topic, group, transactional_id, prefixed, include_internal, dir } = self;
         if user.starts_with("User:") {
@@ -67,11 +69,14 @@ impl Add {
         let mut acls = if role.is_empty() { Vec::new() } else { roles::acls(&role, &principal, &scope)? };
 
         let (admin, settings) = connection::open(connect)?;
+        // A user without SCRAM credentials does not exist yet, and can get either mechanism.
         let existing: Vec<ScramMechanism> = credentials_of(&admin, &user).await?.into_keys().collect();
         let connection =
             Connection::of(&settings, if existing.is_empty() { &ScramMechanism::ALL[..] } else { &existing[..] })?;
-        let directory = Directory::open(dir, &user, &admin.describe_cluster(false).await?.cluster_id)?;
+        let include_fenced = false;
+        let directory = Directory::open(dir, &user, &admin.describe_cluster(include_fenced).await?.cluster_id)?;
         directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
+        // A new user gets the password that an interrupted run has saved, unless a client may have read it.
         let password = if existing.is_empty() {
             directory.unpublished().map_or_else(generate_password, str::to_owned)
         } else {
@@ -81,17 +86,22 @@ impl Add {
         // The ACLs come first, so a broker that has the password also has them.
         let has_roles = !acls.is_empty();
         if has_roles {
+            // This drops each denial of the roles that would take away a permission that the principal has.
             crate::acls::reconcile_roles(&admin, &mut acls).await?;
             for outcome in crate::acls::create_denials_first(&admin, acls).await.into_values() {
                 outcome.map_err(|error| Failure::from(error).about("cannot grant the roles"))?;
             }
         }
         if existing.is_empty() {
+            // The password is on disk before the cluster gets it, so a killed command cannot lose it.
             directory.save_pending(&password)?;
             let created = create(&admin, &user, &password, connection.mechanism).await;
+            // `unfinished` tells the user where the password is, and to run the command again.
             created.map_err(|error| directory.unfinished(failure(&user, error)))?;
         }
+        // Publishing moves the password into the clients' properties files.
         let written = directory.publish(&password, Some(&connection))?;
+        // An owner manages a user from a document, with `vltava apply`. This warns if one will undo the change.
         crate::ownership::warn(&admin, crate::ownership::USER, vec![principal]).await;
 
         if has_roles && !existing.is_empty() {
@@ -112,10 +122,12 @@ impl Add {
 
 /// The password of a user that exists, if an earlier run with this directory has created it.
 async fn known_password(admin: &Admin, user: &str, directory: &Directory) -> Result<String, Failure> {
+    // The pending password is that of an interrupted run. Otherwise the properties files have the candidate.
     if let Some(password) = directory.pending().or(directory.password()) {
         let is_current = match passwords::compare(admin, user, password).await {
             Ok(credentials) => credentials.iter().all(|stored| stored.is_equal),
-            // With Apache Kafka, the files' mark must do. The user keeps its password either way.
+            // Apache Kafka cannot compare passwords, so the files' header line, which names the user and the cluster,
+            // must do. The user keeps its password either way.
             Err(PasswordError::CannotCompare(_)) => true,
             Err(error) => return Err(failure(user, error)),
         };
@@ -130,8 +142,10 @@ async fn known_password(admin: &Admin, user: &str, directory: &Directory) -> Res
     ))))
 }
 
+/// Gives the user its first credential, and waits until every broker has it.
 async fn create(admin: &Admin, user: &str, password: &str, mechanism: ScramMechanism) -> Result<(), PasswordError> {
-    set_password(admin, user, password, [(mechanism, None)]).await.map_err(PasswordError::Request)?;
+    let default_iterations = None;
+    set_password(admin, user, password, [(mechanism, default_iterations)]).await.map_err(PasswordError::Request)?;
     match passwords::wait_for(admin, user, password, &[mechanism]).await {
         // Apache Kafka does not report when a broker has the password.
         Ok(_) | Err(PasswordError::CannotCompare(_)) => Ok(()),

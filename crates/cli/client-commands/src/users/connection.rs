@@ -56,6 +56,7 @@ impl Connection {
         let has_tls = protocol == "SASL_SSL";
 
         // The command's own mechanism is the only one that the listener is known to have.
+        // Without it, the strongest of `mechanisms` is used.
         let own = value(pairs, "sasl.mechanism").and_then(ScramMechanism::named).filter(|own| mechanisms.contains(own));
         let mechanism = own.or(mechanisms.iter().copied().max()).unwrap_or(ScramMechanism::Sha512);
         if own.is_none() {
@@ -67,21 +68,24 @@ impl Connection {
 
         let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
         let trust = trusted(settings)?.as_ref().map(pem);
+        // The files name Connect and the table service only if the command's own login may go to them.
         let keys = [CONNECT_URL_KEY, TABLES_URL_KEY].into_iter();
         let services = keys.filter_map(|key| Some((key, urls_with_login(settings, key)?))).collect();
         Ok(Connection { servers, has_tls, mechanism, trust, registry: registry(settings), services })
     }
 }
 
-/// The user's password goes only to a registry that may get the command's own.
+/// The registry's URLs for the user's files. The user's password goes only to a registry that may get the command's
+/// own. `None` if there is no such registry.
 fn registry(settings: &Settings) -> Option<String> {
     let urls: Vec<&str> = value(&settings.registry, URL_KEY)?.split(',').map(str::trim).collect();
-    // The files of `users add` repeat the Kafka connection's trust store for the registry.
+    // The files of `users add` repeat the Kafka connection's trust store for the registry, so they cannot serve a
+    // registry with other TLS settings.
     let has_own_trust = settings.registry.iter().any(|(key, own)| {
         let kafka_key = key.strip_prefix("schema.registry.").filter(|key| key.starts_with("ssl."));
         kafka_key.is_some_and(|key| value(&settings.pairs, key) != Some(own.trim()))
     });
-    // A URL with `@` has the caller's password.
+    // `Inherited::of` is `None` unless the Kafka login may go to these URLs. A URL with `@` has the caller's password.
     if Inherited::of(settings, URL_KEY, &urls).is_none() || has_own_trust || urls.iter().any(|url| url.contains('@')) {
         terminal::note(
             "new files do not name the Schema Registry, because this command does not reach it with the login and the \
@@ -108,6 +112,7 @@ pub(super) fn trusted(settings: &Settings) -> Result<Option<Roots>, Failure> {
     Ok(Some(store::roots(&bytes, kind, value(pairs, "ssl.truststore.password"))?))
 }
 
+/// The CA certificates as the text of a PEM file.
 fn pem(roots: &Roots) -> String {
     let mut text = String::new();
     for certificate in roots {

@@ -64,7 +64,7 @@ impl Library {
         }
     }
 
-    /// librdkafka's tools know no escapes.
+    /// One line of this library's file. Only Java's is escaped, because librdkafka's tools know no escapes.
     fn line(self, key: &str, value: &str) -> String {
         match self {
             // A value does not need these two escapes, and people copy addresses out of the file.
@@ -90,6 +90,7 @@ impl Library {
     /// Where a file has the password. `None` unless its only login is the one that `login` writes for this user.
     fn find_password(self, text: &str, user: &str) -> Option<Range<usize>> {
         const MARK: &str = "PASSWORD";
+        // The text around a placeholder shows what precedes and follows the password in the file.
         let template = self.login(user, MARK);
         let (before, after) = template.rsplit_once(MARK)?;
         let start = text.find(&format!("\n{before}"))? + 1 + before.len();
@@ -101,7 +102,7 @@ impl Library {
         };
         let is_login = |line: &&str| login_keys.iter().any(|key| line.trim_start().starts_with(key));
         let is_only_login = text.lines().filter(is_login).count() == template.lines().count();
-        // Anything else may be a config provider's variable, or a further option.
+        // A generated password is alphanumeric. Anything else may be a config provider's variable, or a further option.
         let is_plain = text[start..start + length].bytes().all(|byte| byte.is_ascii_alphanumeric());
         (is_only_login && is_plain).then_some(start..start + length)
     }
@@ -128,6 +129,7 @@ pub(super) struct Directory {
     /// In the order of [`Library::ALL`].
     files: Vec<Option<Existing>>,
     pending: Option<String>,
+    /// Whether this command has created the directory.
     is_created: bool,
     _lock: File,
 }
@@ -147,7 +149,7 @@ impl Directory {
             return Err(Failure::usage("the directory's name must be UTF-8 without control characters"));
         }
 
-        // The directory is handed to the application's team.
+        // The directory is handed to the application's team, so it must not hold the key of the cluster's CA.
         if Disk::os().exists(&path.join("private/ca.key")) {
             return Err(Failure::usage("this directory has a cluster's CA key; choose another with --dir"));
         }
@@ -170,15 +172,18 @@ impl Directory {
             is_created,
             _lock: handle,
         };
+
         for library in Library::ALL {
             let existing = directory.read_properties(library)?;
             directory.files.push(existing);
         }
         let pending = directory.read(PENDING)?;
+        // The password is the last line, after the header and a comment.
         directory.pending = pending.and_then(|text| text.lines().last().map(str::to_owned));
         Ok(directory)
     }
 
+    /// A file's text, or `None` if it does not exist. Fails if the file lacks this user's and this cluster's header.
     fn read(&self, name: &str) -> Result<Option<String>, Failure> {
         let path = self.path.join(name);
         let bytes = match Disk::os().read_at_most(&path, config::MAX_FILE_BYTES) {
@@ -195,6 +200,7 @@ impl Directory {
         }
     }
 
+    /// The library's file with the position of its password, or `None` if it does not exist.
     fn read_properties(&self, library: Library) -> Result<Option<Existing>, Failure> {
         let Some(text) = self.read(library.file_name())? else { return Ok(None) };
         let Some(password) = library.find_password(&text, &self.user) else {
@@ -231,6 +237,7 @@ impl Directory {
     pub(super) fn save_pending(&self, password: &str) -> Result<(), Failure> {
         let advice = "# A command was interrupted, and the cluster may have this password. Run the command again.";
         self.write(PENDING, &format!("{}{advice}\n{password}\n", self.header), PRIVATE)?;
+        // A new directory survives a crash only if its entry in the parent is flushed too.
         if self.is_created {
             let parent = self.path.join("..");
             Disk::os().sync_dir(&parent).map_err(|error| failed(&parent, &error))?;
@@ -257,6 +264,7 @@ impl Directory {
                     text.replace_range(file.password.clone(), password);
                     text
                 }
+                // Only a connection with a usable registry gets the registry's file.
                 (None, _)
                     if library == Library::Registry
                         && connection.and_then(|connection| self.registry(connection)).is_none() =>
@@ -271,6 +279,7 @@ impl Directory {
         }
         written.extend(missing_trust.map(|_| TRUST));
 
+        // The properties have the password, so its pending copy is not needed any more.
         let pending = self.path.join(PENDING);
         match std::fs::remove_file(&pending) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&pending, &error)),
@@ -309,11 +318,13 @@ impl Directory {
         failure
     }
 
-    /// HTTP's basic authentication has no user name with a colon.
+    /// The registry's URLs, if this user can authenticate there. HTTP's basic authentication has no user name with a
+    /// colon.
     fn registry<'a>(&self, connection: &'a Connection) -> Option<&'a str> {
         connection.registry.as_deref().filter(|_| !self.user.contains(':'))
     }
 
+    /// The text of a new properties file for this library.
     fn properties(&self, library: Library, connection: &Connection, password: &str) -> Result<String, Failure> {
         let mut text = self.header.clone();
         text.push_str("# `vltava users rotate` needs the line above, and changes only the password.\n");
@@ -329,6 +340,7 @@ impl Directory {
 
         // Clients resolve a relative path against their working directory, and not against this file.
         let trust = std::path::absolute(self.path.join(TRUST)).map_err(|error| failed(&self.path, &error))?;
+        // Without CAs of its own, the connection trusts the system's, which needs no lines.
         let trust_lines = |prefix: &str| match library {
             _ if connection.trust.is_none() => String::new(),
             Library::Java => {
@@ -342,10 +354,12 @@ impl Directory {
         // Confluent's serializers read the same file as the client, but not its trust store.
         if let Some(urls) = registry.filter(|_| library == Library::Java) {
             text += &library.line(URL_KEY, urls);
+            // With `SASL_INHERIT`, they authenticate to the registry with the Kafka user and password.
             text += &library.line(CREDENTIALS_SOURCE_KEY, SASL_INHERIT);
             text += &trust_lines("schema.registry.");
         }
-        // With these, the file is a whole profile. Java's clients ignore them.
+        // With the URLs of Connect and the table service, the file is a whole profile for Vltava's commands. Java's
+        // clients ignore them.
         if library == Library::Java {
             text.extend(connection.services.iter().map(|(key, urls)| library.line(key, urls)));
         }

@@ -23,6 +23,7 @@ impl NewPassword<'_> {
     /// Closes the user's connections, once no broker accepts another password. `settings` are those of `admin`.
     pub(super) async fn close_connections(&self, admin: &Admin, settings: &Settings) -> Result<Disconnected, Failure> {
         let NewPassword { user, password, mechanisms } = *self;
+        // If the command has changed its own password, `admin` cannot authenticate again, so it needs another client.
         let own = self.own_client(settings)?;
         let credentials = match &own {
             Some(own) => self.wait_as_user(own).await,
@@ -37,6 +38,8 @@ impl NewPassword<'_> {
             error => Failure::new(format!("{error}; repeat this command")),
         })?;
 
+        // A credential with another password, or with a rotation's old one that is still valid, would let the closed
+        // connections return.
         if let Some(other) = credentials.iter().find(|stored| !stored.is_equal || stored.old_end_ms.is_some()) {
             return Err(Failure::new(format!(
                 "the user can still authenticate with another password for {}; set that mechanism too, with --mechanism",
@@ -59,6 +62,8 @@ impl NewPassword<'_> {
         settings.admin(config.client).map(Some)
     }
 
+    /// Waits until every broker has the password, as a client that authenticates with it. Failed requests are retried,
+    /// because a broker rejects that client until it has learned of the password.
     async fn wait_as_user(&self, own: &Admin) -> Result<Vec<Stored>, PasswordError> {
         let mut attempts = 1;
         loop {

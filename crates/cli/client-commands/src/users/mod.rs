@@ -108,6 +108,7 @@ impl Users {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Users { mut connect, verb } = self;
+        // A destructive command names its cluster if the current profile has chosen it.
         connect.is_destructive = match &verb {
             Verb::Delete(_) => true,
             Verb::Rotate(verb) => verb.ends_old_password(),
@@ -128,6 +129,7 @@ impl Users {
 }
 
 /// Parses the name of a user that gets a password.
+/// Names with the part `O=vltava-system` are reserved, and are rejected.
 fn login_name(text: &str) -> Result<String, String> {
     if security::is_reserved_name(text) { Err(security::RESERVED_NAME_REASON.to_owned()) } else { Ok(text.to_owned()) }
 }
@@ -153,6 +155,7 @@ async fn credentials_of(admin: &Admin, user: &str) -> Result<BTreeMap<ScramMecha
 }
 
 /// Sets a password with a new salt, which ends every earlier one.
+/// Each of `credentials` is a mechanism with its iteration count, or `None` for the default.
 async fn set_password(
     admin: &Admin,
     user: &str,
@@ -165,6 +168,7 @@ async fn set_password(
     admin.alter_scram_credentials(changes).await.into_values().collect()
 }
 
+/// The failure of a password operation, with the user's name.
 fn failure(user: &str, error: PasswordError) -> Failure {
     let failure = match error {
         PasswordError::Request(error) => Failure::from(error),
@@ -210,6 +214,7 @@ impl List {
 
 impl Set {
     async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        // Only `--disconnect` needs the settings: if the command changes its own password, it must connect again.
         let (admin, settings) = if self.disconnect {
             connection::open(connect).map(|(admin, settings)| (admin, Some(settings)))?
         } else {
@@ -226,11 +231,13 @@ impl Set {
             return Ok(report);
         }
 
+        // An owner manages a user from a document, with `vltava apply`. This warns if one has the password in a Secret.
         crate::ownership::warn_of_password(&admin, &self.user).await;
         if let Some(settings) = settings {
             let new = NewPassword { user: &self.user, password: &password, mechanisms: &self.mechanism };
             match new.close_connections(&admin, &settings).await {
                 Ok(result) => report_closed(&mut report, &self.user, &result),
+                // `refuse` records a failure that the command itself has found.
                 Err(failure) => report.refuse("connections of", &self.user, failure),
             }
         }
@@ -241,6 +248,7 @@ impl Set {
 impl Delete {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut mechanisms = self.mechanism.clone();
+        // Without `--mechanism`, all of the user's credentials are deleted.
         if mechanisms.is_empty() {
             let known = admin.describe_scram_credentials([self.user.as_str()]).await?;
             for outcome in known.into_values() {
@@ -250,12 +258,15 @@ impl Delete {
                 }
             }
         }
+
         let changes = mechanisms.into_iter().map(|mechanism| (self.user.clone(), ScramChange::Delete(mechanism)));
         let mut report = alter(admin, changes.collect(), "deleted").await?;
         if report.has_failures() {
             return Ok(report);
         }
 
+        // An owner manages a user from a document and a Secret, with `vltava apply`. It does not undo this deletion, so
+        // its runs can fail.
         let remedy = "its Secret has a new password, or its document is deleted";
         crate::ownership::warn_of_conflict(admin, crate::ownership::USER, &format!("User:{}", self.user), remedy).await;
         if self.disconnect {
@@ -265,6 +276,7 @@ impl Delete {
         } else {
             terminal::note("the user's open connections stay open");
         }
+        // A user that loses only some mechanisms may still exist, so nothing counts as left behind.
         if self.mechanism.is_empty() {
             self.list_leftovers(admin, &mut report).await;
         }
@@ -291,13 +303,14 @@ impl Delete {
     }
 
     /// A user that was deleted before can still have connections. A name that has none either is probably mistyped.
+    /// So the report has `error`, from the lookup of the credentials, unless `--disconnect` has closed a connection.
     async fn without_credentials(&self, admin: &Admin, error: &AdminError) -> Report {
         let mut report = Report::new();
         let is_absent = error.code() == Some(ErrorCode::ResourceNotFound);
         if !(self.disconnect && is_absent && self.close_connections(admin, &mut report).await > 0) {
             report.fail("user", &self.user, error);
         }
-        // A user with a certificate or an OAuth login never has credentials.
+        // A user with a certificate or an OAuth login never has credentials, but it can leave things behind.
         if is_absent {
             self.list_leftovers(admin, &mut report).await;
         }
@@ -319,6 +332,7 @@ impl Delete {
     }
 }
 
+/// Adds the number of closed connections, and a failure for each reason why others may still be open.
 fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
     report.line(format!("user {user}: closed {}", counted(result.closed, "connection")));
     report.set("closed_connections", result.closed);
@@ -327,13 +341,14 @@ fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
     }
 }
 
-async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, said: &str) -> Result<Report, Failure> {
+/// Applies the changes. `outcome_text` is what the report says of each user that was changed.
+async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, outcome_text: &str) -> Result<Report, Failure> {
     let mut report = Report::new();
     let mut altered = Vec::new();
     for (user, outcome) in admin.alter_scram_credentials(changes).await {
         match outcome {
             Ok(()) => {
-                report.line(format!("user {user}: {said}"));
+                report.line(format!("user {user}: {outcome_text}"));
                 altered.push(json!({ "name": user }));
             }
             Err(error) => report.fail("user", user, &error),

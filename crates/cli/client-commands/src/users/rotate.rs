@@ -53,10 +53,12 @@ pub(super) struct Rotate {
 type Credentials = BTreeMap<ScramMechanism, u32>;
 
 impl Rotate {
+    /// True with `--keep-old 0`, which ends the earlier passwords at once.
     pub(super) fn ends_old_password(&self) -> bool {
         self.keep_old.is_zero()
     }
 
+    /// Changes the password to that of `--password-file`, or to a generated one, which it writes into the user's files.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let user = self.user.as_str();
         let (admin, settings) = connection::open(connect)?;
@@ -83,24 +85,31 @@ impl Rotate {
             if is_own_login {
                 terminal::warn(&format!("this command has authenticated with the old password; {UPDATE_PROFILE}"));
             }
-            let mut report = report(user, &format!("user {user}: password changed"), Vec::new(), end_ms);
+            let no_files = Vec::new();
+            let mut report = report(user, &format!("user {user}: password changed"), no_files, end_ms);
             let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
             self.close_connections(&admin, &settings, &new, &mut report).await;
             return Ok(report);
         }
 
-        let directory = Directory::open(self.dir.clone(), user, &admin.describe_cluster(false).await?.cluster_id)?;
+        let include_fenced = false;
+        let directory =
+            Directory::open(self.dir.clone(), user, &admin.describe_cluster(include_fenced).await?.cluster_id)?;
         directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
+        // The connection's addresses and CAs are needed only to create a missing properties file.
         let connection = directory.lacks_properties().then(|| Connection::of(&settings, &mechanisms)).transpose()?;
         let password = self.choose_password(&admin, &directory).await?;
         let stored = self.check(&admin, &password).await?;
 
+        // The password is on disk before the cluster gets it, and is published in the properties files only afterwards.
+        // After a failure, `unfinished` tells the user where it is and how to continue.
         directory.save_pending(&password)?;
         let changed = self.change(&admin, &password, &credentials, &stored).await;
         let end_ms = changed.map_err(|failure| directory.unfinished(failure))?;
         let written =
             directory.publish(&password, connection.as_ref()).map_err(|failure| directory.unfinished(failure))?;
 
+        // `password` returns what the files had when the directory was opened.
         let verb = if directory.password().is_some() { "rewrote" } else { "wrote" };
         let mut report = report(user, &format!("{verb} {}", directory.name()), written, end_ms);
         let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
@@ -114,6 +123,7 @@ impl Rotate {
         if !self.ends_old_password() {
             return;
         }
+        // The box keeps the inner future's size out of this one.
         let remaining = match Box::pin(new.close_connections(admin, settings)).await {
             Ok(result) => {
                 if result.closed > 0 {
@@ -131,6 +141,7 @@ impl Rotate {
 
     /// The password of an interrupted run, or else a new one.
     async fn choose_password(&self, admin: &Admin, directory: &Directory) -> Result<String, Failure> {
+        // An unpublished password is saved in the directory, but is in no properties file, so no client has read it.
         if let Some(password) = directory.unpublished() {
             return Ok(password.to_owned());
         }
@@ -138,6 +149,7 @@ impl Rotate {
         if let Some(password) = directory.pending().filter(|_| !self.ends_old_password()) {
             let stored = passwords::compare(admin, &self.user, password).await;
             let stored = stored.map_err(|error| failure(&self.user, error))?;
+            // The rotation lasts if the cluster has this password, and the old one is still valid.
             if stored.iter().all(|credential| credential.is_equal && credential.old_end_ms.is_some()) {
                 return Ok(password.to_owned());
             }
@@ -145,6 +157,8 @@ impl Rotate {
         Ok(generate_password())
     }
 
+    /// Checks that the user can rotate to this password, and returns its stored credentials for `change`. `--keep-old
+    /// 0` simply overwrites them, so the result is then empty.
     async fn check(&self, admin: &Admin, password: &str) -> Result<Vec<Stored>, Failure> {
         if self.ends_old_password() {
             return Ok(Vec::new());
@@ -153,6 +167,7 @@ impl Rotate {
     }
 
     /// Returns the end of the old password, if that is still valid.
+    /// It gives the cluster the new password. `stored` is the result of `check`.
     async fn change(
         &self,
         admin: &Admin,
@@ -175,17 +190,23 @@ impl Rotate {
     }
 }
 
+/// Fails if the user's password belongs to an owner, which sets it from a Secret with `vltava apply`.
+///
 /// A rotation keeps the iteration count, by which an owner recognizes its own password. The owner's next run would
 /// therefore set the Secret's password again, and lock out every client that has the new one.
 async fn reject_owned_user(admin: &Admin, user: &str, credentials: &Credentials) -> Result<(), Failure> {
     let mut owners = Owners::default();
+    // `refresh` reads the owners' claims from their topic. The box keeps the size of its future out of this one.
     let owner = match Box::pin(owners.refresh(admin)).await {
         Ok(()) => {
             let claim = owners.claim_on(USER, &format!("User:{user}"));
+            // A claim is orphaned if its owner has no document for the user any more.
             let claim = claim.filter(|claim| claim.credential == Some(Credential::Password) && !claim.is_orphaned());
             claim.map(|claim| format!("the owner {}", claim.owner))
         }
         Err(error) => {
+            // Without the claims, the iteration count still shows an owner, because owners use other counts than the
+            // default.
             let is_owned = credentials.values().any(|iterations| manifests::OWNER_ITERATIONS.contains(iterations));
             is_owned.then(|| format!("an owner, whose name cannot be read ({error})"))
         }
@@ -196,6 +217,7 @@ async fn reject_owned_user(admin: &Admin, user: &str, credentials: &Credentials)
     ))))
 }
 
+/// The result of a rotation. `end_ms` is the end of the old password, or `None` if that has ended.
 fn report(user: &str, done: &str, files: Vec<String>, end_ms: Option<TimestampMs>) -> Report {
     let now_ms = runtime::Clock::system().now_ms();
     let old_password = match end_ms {

@@ -31,18 +31,19 @@ pub(super) struct Changes {
 }
 
 impl Owner {
-    /// Reads types and names. Returns `None` if one of the types has no quotas.
+    /// Reads types and names. Returns `None` if none of the types has quotas.
     pub(super) fn of(types: &[&str], names: &[String]) -> Result<Option<Owner>, Failure> {
         let known = |kind: &&str| TYPES.into_iter().find(|(name, _)| name == kind);
         if !types.iter().any(|kind| known(kind).is_some()) {
             return Ok(None);
         }
         let kinds: Option<Vec<_>> = types.iter().map(known).collect();
-        let together = kinds.filter(|kinds| {
+        // An entity has one type, or is a user together with a client id.
+        let combined = kinds.filter(|kinds| {
             let ids: Vec<QuotaEntityKind> = kinds.iter().map(|(_, kind)| *kind).collect();
             ids.len() == 1 || ids.len() == 2 && ids[0] != ids[1] && !ids.contains(&QuotaEntityKind::Ip)
         });
-        let Some(kinds) = together else {
+        let Some(kinds) = combined else {
             return Err(Failure::new("Only 'users' and 'clients' entity types may be specified together"));
         };
         if names.len() > kinds.len() {
@@ -52,6 +53,8 @@ impl Owner {
         Ok(Some(Owner(kinds.into_iter().map(|(name, kind)| (name, kind, names.next())).collect())))
     }
 
+    /// The filter for this entity. A type without a name matches every name. Being strict, the filter excludes entities
+    /// that have a further type.
     fn filter(&self) -> QuotaFilter {
         let parts = self.0.iter().map(|(_, kind, name)| {
             let wanted = match name.as_deref() {
@@ -69,9 +72,11 @@ impl Owner {
         matches!(self.0[..], [(_, QuotaEntityKind::User, _)])
     }
 
+    /// Prints the matching quotas, and for users also their SCRAM credentials.
     pub(super) async fn describe(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let found = admin.describe_client_quotas(&self.filter()).await.map_err(|error| failed(&error))?;
         let found: Vec<(QuotaEntity, Quotas)> = found.into_iter().collect();
+        // Kafka's tool prints the entities and their keys in the order of Java hash maps with these capacities.
         let size = found.len();
         for (entity, quotas) in java::in_hash_order(found, size, |(entity, _)| hash(entity)) {
             let size = quotas.len();
@@ -80,25 +85,29 @@ impl Owner {
                 quotas.iter().map(|(key, value)| format!("{key}={}", java::double(*value))).collect();
             printed.line(format!("Quota configs for {} are {}", words(&entity), quotas.join(", ")));
         }
+
         let name = self.0.first().and_then(|(_, _, name)| name.as_deref());
+        // The default user, whose name is empty, has no credentials.
         if self.is_users() && name != Some("") {
             describe_credentials(admin, name, printed).await?;
         }
         Ok(())
     }
 
+    /// Changes either quotas or SCRAM credentials, depending on the keys. A credential's key is its mechanism's name.
     pub(super) async fn alter(&self, admin: &Admin, changes: &Changes, printed: &mut Printed) -> Result<(), Failure> {
-        let (first, _, name) = &self.0[0];
+        let (first_type, _, name) = &self.0[0];
         let is_scram = |key: &str| ScramMechanism::named(key).is_some();
         let adds = changes.added.keys();
         let deletes = &changes.deleted;
-        let scram = adds.clone().chain(deletes).any(|key| is_scram(key));
+        let any_scram = adds.clone().chain(deletes).any(|key| is_scram(key));
         let all_scram = adds.chain(deletes).all(|key| is_scram(key));
-        match (scram, self.is_users()) {
+
+        match (any_scram, self.is_users()) {
             (false, _) => self.alter_quotas(admin, changes).await?,
             (true, false) => {
-                let kind = if *first == "ips" { "connection quota" } else { "quota" };
-                return Err(Failure::new(format!("Only {kind} configs can be changed for '{first}'")));
+                let kind = if *first_type == "ips" { "connection quota" } else { "quota" };
+                return Err(Failure::new(format!("Only {kind} configs can be changed for '{first_type}'")));
             }
             (true, true) if name.as_deref() == Some("") => {
                 let words = "The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using --bootstrap-server.";
@@ -111,12 +120,15 @@ impl Owner {
             (true, true) => alter_credentials(admin, name.as_deref().unwrap_or_default(), changes).await?,
         }
         printed.line(match name.as_deref() {
-            None | Some("") => format!("Completed updating default config for {first} in the cluster."),
-            Some(name) => format!("Completed updating config for {} {name}.", first.strip_suffix('s').unwrap_or(first)),
+            None | Some("") => format!("Completed updating default config for {first_type} in the cluster."),
+            Some(name) => {
+                format!("Completed updating config for {} {name}.", first_type.strip_suffix('s').unwrap_or(first_type))
+            }
         });
         Ok(())
     }
 
+    /// Sets and deletes quotas. It fails if a deleted key is not set.
     async fn alter_quotas(&self, admin: &Admin, changes: &Changes) -> Result<(), Failure> {
         if self.0.iter().any(|(_, _, name)| name.is_none()) {
             return Err(Failure::new("An entity name must be specified for every entity type"));
@@ -128,15 +140,18 @@ impl Owner {
         if !absent.is_empty() {
             return Err(Failure::new(format!("Invalid config(s): {}", absent.join(","))));
         }
+
+        // `None` removes a quota.
         let mut wanted: BTreeMap<String, Option<f64>> = changes.deleted.iter().map(|key| (key.clone(), None)).collect();
         for (key, value) in &changes.added {
             let number = value.parse().map_err(|_| {
-                // A misspelt mechanism makes a password look like a quota.
+                // A misspelt mechanism makes a password look like a quota, and the message must not show it.
                 let shown = if value.contains("password") { "(hidden)" } else { value.as_str() };
                 Failure::new(format!("Cannot parse quota configuration value for {key}: {shown}"))
             })?;
             wanted.insert(key.clone(), Some(number));
         }
+        // In the request, the default entity has no name.
         let parts = self.0.iter().map(|(_, kind, name)| (*kind, name.clone().filter(|name| !name.is_empty())));
         let entity = QuotaEntity(parts.collect());
         let outcomes = admin.alter_client_quotas([(entity, wanted.into_iter().collect())], Execution::Apply).await;
@@ -158,12 +173,14 @@ fn words(entity: &QuotaEntity) -> String {
 }
 
 /// `ClientQuotaEntity.hashCode()`.
+/// Java hashes a map as the sum of each key's hash XOR its value's, and `Objects.hash` adds 31.
 fn hash(entity: &QuotaEntity) -> i32 {
     let parts = entity.0.iter();
     let parts = parts.map(|(kind, name)| java::string_hash(kind.name()) ^ name.as_deref().map_or(0, java::string_hash));
     parts.fold(31, i32::wrapping_add)
 }
 
+/// Prints the mechanisms and iteration counts of one user, or with `None` of all users.
 async fn describe_credentials(admin: &Admin, user: Option<&str>, printed: &mut Printed) -> Result<(), Failure> {
     let described = admin.describe_scram_credentials(user).await.map_err(|error| failed(&error))?;
     for (user, outcome) in described {
@@ -179,6 +196,7 @@ async fn describe_credentials(admin: &Admin, user: Option<&str>, printed: &mut P
             // A user without credentials is no error.
             Err(error) if error.code() == Some(types::ErrorCode::ResourceNotFound) => {}
             Err(error) => {
+                // Kafka's tool names the Java exception for the error code, without its package.
                 let class = error.code().map(class).unwrap_or_default();
                 let class = class.rsplit('.').next().unwrap_or_default();
                 printed.line(format!(
@@ -191,6 +209,7 @@ async fn describe_credentials(admin: &Admin, user: Option<&str>, printed: &mut P
     Ok(())
 }
 
+/// Sets and deletes the user's credentials. The keys of `changes` are the names of mechanisms.
 async fn alter_credentials(admin: &Admin, user: &str, changes: &Changes) -> Result<(), Failure> {
     let mut wanted = Vec::new();
     for (key, value) in &changes.added {

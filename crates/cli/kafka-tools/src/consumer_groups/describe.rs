@@ -12,6 +12,7 @@ use crate::printed::Printed;
 /// The minimum width of most columns.
 const MIN_COLUMN_WIDTH: usize = 15;
 
+/// Prints one table for each group: its members, its state, or by default its offsets.
 pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let names = tool.groups(admin).await?;
     let mut groups = Vec::new();
@@ -19,23 +20,26 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
         groups.push(outcome.and_then(unless_share)?);
     }
 
+    // Only the table of the state needs the nodes, for the coordinator's address.
     let nodes = match tool.state.is_some() {
         true => admin.nodes().await?,
         false => Vec::new(),
     };
 
     for group in groups {
-        let stored = &group;
+        // Requests need the group's real names, and the output gets the escaped ones.
+        let unescaped = &group;
         let group = displayed(&group);
         if tool.members {
-            let goes_on = announce(&group, group.members.len(), printed);
-            members(&group, tool.verbose, goes_on, printed);
+            let has_members = announce(&group, group.members.len(), printed);
+            members(&group, tool.verbose, has_members, printed);
         } else if tool.state.is_some() {
+            // The table of the state always has one row.
             if announce(&group, 1, printed) {
                 state(&group, &nodes, tool.verbose, printed);
             }
         } else {
-            let lags = admin.group_lag(stored).await?;
+            let lags = admin.group_lag(unescaped).await?;
             let rows = rows(&group, lags)?;
             if announce(&group, rows.len(), printed) {
                 offsets(&group, &rows, tool.verbose, printed);
@@ -58,6 +62,7 @@ fn displayed(group: &GroupDescription) -> GroupDescription {
 }
 
 /// Prints the note about the group's state. Returns whether there is more to show.
+/// `rows` is the number of rows in the group's table.
 fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> bool {
     let id = terminal::visible(&group.group_id);
     match group.state.as_str() {
@@ -87,7 +92,9 @@ fn rows<'a>(group: &'a GroupDescription, lags: Each<TopicPartition, PartitionLag
     }
     let mut members: Vec<&GroupMember> = group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
     members.shared_sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+
     let mut rows = Vec::new();
+    // `add` takes its partitions out of `known`, so the unassigned ones remain for the last call.
     let mut add = |keys: BTreeSet<TopicPartition>,
                    member: Option<&'a GroupMember>,
                    known: &mut BTreeMap<TopicPartition, PartitionLag>| {
@@ -105,8 +112,10 @@ fn rows<'a>(group: &'a GroupDescription, lags: Each<TopicPartition, PartitionLag
     Ok(rows)
 }
 
+/// Prints the table of offsets and lags. The widths are those of Kafka's tool.
 fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &mut Printed) {
     let widest = |length: &dyn Fn(&Row<'_>) -> usize| rows.iter().map(length).max().unwrap_or(0).max(MIN_COLUMN_WIDTH);
+    // A row without a member has a dash in the member's columns, which is one character wide.
     let of_member =
         |text: fn(&GroupMember) -> &str| move |row: &Row<'_>| row.member.map_or(1, |member| text(member).len());
     let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
@@ -152,8 +161,9 @@ fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &
     printed.line("");
 }
 
-fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut Printed) {
-    let shown: &[GroupMember] = if goes_on { &group.members } else { &[] };
+/// Prints the table of members, in the widths of Kafka's tool. The header is printed also for a group without members.
+fn members(group: &GroupDescription, verbose: bool, has_members: bool, printed: &mut Printed) {
+    let shown: &[GroupMember] = if has_members { &group.members } else { &[] };
     let widest =
         |least: usize, length: fn(&GroupMember) -> usize| shown.iter().map(length).max().unwrap_or(0).max(least);
     let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
@@ -166,9 +176,12 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
     let current = shown.iter().map(|member| partitions(&member.assignment).len()).max().unwrap_or(0).max(20);
     let wanted = |member: &GroupMember| partitions(member.target.as_deref().unwrap_or_default()).len();
     let target = shown.iter().map(wanted).max().unwrap_or(0).max(20);
+    // A member is upgraded if it uses the consumer protocol (KIP-848) instead of the classic one. Only a group with
+    // both kinds gets the column UPGRADED.
     let speaks = |new: bool| shown.iter().any(|member| member.upgraded == Some(new));
     let is_migrating = speaks(true) && speaks(false);
 
+    // `more` has the cells that only `--verbose` shows.
     let line = |cells: [&str; 6], more: [&str; 5]| {
         let [group, member, instance_id, host_name, client_id, count] = cells;
         let instance_id = if with_instances { format!(" {instance_id:<instance$}") } else { String::new() };
@@ -217,6 +230,7 @@ pub(crate) fn partitions(keys: &[TopicPartition]) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
+/// Prints the group's coordinator, assignor, state and number of members, in the widths of Kafka's tool.
 fn state(group: &GroupDescription, nodes: &[Node], verbose: bool, printed: &mut Printed) {
     let coordinator = nodes.iter().find(|node| Some(node.id) == group.coordinator);
     let coordinator = coordinator.map_or_else(|| "-".to_owned(), |node| format!("{}  ({})", node.address(), node.id));

@@ -17,6 +17,8 @@ use crate::printed::{Printed, message};
 
 type Targets = BTreeMap<TopicPartition, OffsetTarget>;
 
+/// Computes and prints the new offsets of each group, and with `--execute` commits them. A group with members keeps its
+/// offsets.
 pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let mut plans: Vec<(String, Vec<(TopicPartition, i64)>)> = Vec::new();
     let groups = tool.groups(admin).await?;
@@ -39,6 +41,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
             continue;
         }
 
+        // A target is a position such as "earliest" or a time, and the plan resolves it to an offset.
         let targets = targets(tool, admin, &group, file.as_ref(), printed).await?;
         let planned = new_offsets(admin.plan_group_offsets(&group, targets).await?, printed)?;
         if tool.execute {
@@ -46,6 +49,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
                 outcome?;
             }
         }
+        // Kafka's tool prints the partitions in the order of a Java hash map.
         let keys = java::partitions(planned.keys().cloned().collect());
         plans.push((group, keys.into_iter().map(|key| (key.clone(), planned[&key])).collect()));
     }
@@ -66,9 +70,10 @@ pub(crate) fn new_offsets(
     printed: &mut Printed,
 ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
     let mut planned: BTreeMap<TopicPartition, i64> = BTreeMap::new();
-    let mut too_old = Vec::new();
+    let mut without_record = Vec::new();
     for (key, outcome) in plans {
         let plan = outcome?;
+        // `wanted` is set only if the requested offset was out of range and has been clamped.
         if let Some(wanted) = plan.wanted {
             let (side, offset) = if wanted > plan.offset {
                 ("higher than latest", plan.offset)
@@ -79,12 +84,13 @@ pub(crate) fn new_offsets(
                 "New offset ({wanted}) is {side} offset for topic partition {key}. Value will be set to {offset}"
             ));
         }
+        // The target is a time, and no record is at or after it.
         if plan.no_record {
-            too_old.push(key.clone());
+            without_record.push(key.clone());
         }
         planned.insert(key, plan.offset);
     }
-    for TopicPartition { topic, partition } in java::partitions(too_old) {
+    for TopicPartition { topic, partition } in java::partitions(without_record) {
         printed.line(format!(
             "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
         ));
@@ -92,6 +98,7 @@ pub(crate) fn new_offsets(
     Ok(planned)
 }
 
+/// Reads the file of `--from-file`, if that flag is given.
 fn offsets_file(tool: &ConsumerGroups, groups: &[String]) -> Result<Option<OffsetsFile>, Trouble> {
     let Some(path) = &tool.target.from_file else { return Ok(None) };
     let file = OffsetsFile::read(path).map_err(|failure| Trouble::Call(failure.to_string()))?;
@@ -99,11 +106,13 @@ fn offsets_file(tool: &ConsumerGroups, groups: &[String]) -> Result<Option<Offse
         let message = "with several groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET";
         return Err(Trouble::Call(message.to_owned()));
     }
-    // A file without a row for these groups gets Kafka's own message, for each group.
+    // This warns of unused rows. Its failure is ignored, because a file without a row for these groups gets Kafka's own
+    // message, for each group.
     let _ = file.check_use(groups);
     Ok(Some(file))
 }
 
+/// The partitions of one group that are reset, each with its target. They come from `file`, or else from the flags.
 async fn targets(
     tool: &ConsumerGroups,
     admin: &Admin,
@@ -119,6 +128,8 @@ async fn targets(
         }
         return Ok(targets);
     }
+
+    // `shared` is the one target that the flags give to all partitions.
     let Some(target) = target.shared(Clock::system().now_ms()) else {
         return Err(Trouble::Call(
             "Option '[reset-offsets]' requires one of the following scenarios: [to-offset, to-datetime, by-duration, \
@@ -126,8 +137,10 @@ async fn targets(
                 .to_owned(),
         ));
     };
+
     let keys: Vec<TopicPartition> = if tool.all_topics {
-        admin.list_group_offsets(group, None).await?.into_keys().collect()
+        let all_partitions = None;
+        admin.list_group_offsets(group, all_partitions).await?.into_keys().collect()
     } else if tool.topic.is_empty() {
         return Err(Trouble::Call("One of the reset scopes should be defined: --all-topics, --topic.".to_owned()));
     } else {
@@ -152,6 +165,7 @@ async fn partitions(
     Ok(partitions_of(admin, &topics.map_err(Trouble::Call)?, &mut fail).await)
 }
 
+/// Prints each group's new offsets as a table, in the widths of Kafka's tool.
 pub(crate) fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
     let widest = |lengths: Vec<usize>| lengths.into_iter().max().unwrap_or(0).max(15);
     let group_width = widest(plans.iter().map(|(group, _)| group.len()).collect());
@@ -171,6 +185,7 @@ pub(crate) fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut
     printed.line("");
 }
 
+/// Prints the new offsets as the CSV that `--from-file` reads. With `one_group`, the lines leave out the group.
 pub(crate) fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: bool, printed: &mut Printed) {
     for (group, plan) in plans {
         for (key, offset) in plan {
@@ -180,6 +195,7 @@ pub(crate) fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: 
     printed.line("");
 }
 
+/// Deletes one group's offsets for the named topics, and prints the outcome for each partition.
 pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let [group] = tool.group.as_slice() else {
         return Err(Trouble::Call("Option [delete-offsets] takes exactly one --group".to_owned()));
@@ -190,24 +206,26 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
 
     let mut missing = Vec::new();
     let keys = partitions(tool, admin, &mut missing).await?;
+    // A row has the topic, the partition and the status. A topic that cannot be described gets one without a partition.
     let mut rows: Vec<(String, String, String)> =
         missing.into_iter().map(|(topic, words)| (topic, "-".to_owned(), format!("Error: {words}"))).collect();
 
-    let mut all_well = true;
+    let mut all_succeeded = true;
     match admin.delete_group_offsets(group, keys.clone()).await {
         Ok(outcomes) => {
             for (key, outcome) in outcomes {
-                all_well &= outcome.is_ok();
+                all_succeeded &= outcome.is_ok();
                 let status =
                     outcome.map_or_else(|error| format!("Error: {}", message(&error)), |()| "Successful".to_owned());
                 rows.push((key.topic.to_string(), key.partition.to_string(), status));
             }
-            match all_well {
+            match all_succeeded {
                 true => printed.line(format!("Request succeeded for deleting offsets from group {group}.")),
                 false => complain(printed, "Encountered some partition-level error, see the follow-up details."),
             }
         }
         Err(error) => {
+            // The whole request has failed, so every partition gets its error.
             let words = match error.code() {
                 Some(ErrorCode::InvalidGroupId) => format!("'{group}' is not valid."),
                 Some(ErrorCode::GroupIdNotFound) => format!("'{group}' does not exist."),
@@ -223,6 +241,7 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
         }
     }
 
+    // The rows are sorted as text, so partition 10 comes before partition 2.
     rows.sort_by_cached_key(|(topic, partition, _)| format!("{topic}{partition}"));
     let width = rows.iter().map(|(topic, ..)| topic.len()).max().unwrap_or(0).max(15);
     let mut line = |topic: &str, partition: &str, status: &str| {

@@ -22,6 +22,8 @@ const BUSY: &str = "Cannot execute because there is an existing partition assign
 const RUN_VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
     throttle is removed.";
 
+/// Checks the plan, prints the current assignment for a rollback, and starts the moves. `plan` has each partition's new
+/// replicas, and `directories` the target log directories of replicas.
 pub(super) async fn run(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -29,7 +31,8 @@ pub(super) async fn run(
     directories: &Directories,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
-    let moving = admin.list_partition_reassignments(None).await?;
+    let all_partitions = None;
+    let moving = admin.list_partition_reassignments(all_partitions).await?;
     if !tool.additional && !moving.is_empty() {
         return Err(Failure::new(BUSY));
     }
@@ -58,6 +61,7 @@ pub(super) async fn run(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback",
         plan_text(&current, &directories_of(admin, &current).await)
     ));
+    // A negative throttle means none. The throttles are set first, so that the moves are limited from their start.
     if tool.throttle >= 0 || tool.replica_alter_log_dirs_throttle >= 0 {
         printed.line(RUN_VERIFY);
         throttles::set(tool, admin, &moving, plan, &current, directories, printed).await?;
@@ -74,6 +78,7 @@ pub(super) async fn run(
     move_directories(tool, admin, directories.clone(), printed).await
 }
 
+/// Fails with `title` and a line for each partition's error, if there is any.
 fn refused<'a>(title: &str, errors: impl Iterator<Item = (&'a TopicPartition, &'a AdminError)>) -> Result<(), Failure> {
     let lines: Vec<String> = errors.map(|(key, error)| format!("{key}: {}", message(error))).collect();
     match lines.is_empty() {
@@ -100,6 +105,7 @@ async fn move_directories(
                         "Successfully started moving log directory to {path} for replica {partition} with broker {broker} "
                     ));
                 }
+                // The replica stays pending, and is tried again in the next round.
                 Err(error) if error.code().is_some_and(|code| code.is_retriable()) => {}
                 Err(error) => {
                     let TopicPartitionReplica { partition, broker } = replica;
@@ -127,6 +133,7 @@ async fn move_directories(
     Ok(())
 }
 
+/// Cancels the plan's moves that are in progress, between brokers and between directories, and removes the throttles.
 pub(super) async fn cancel(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -134,17 +141,21 @@ pub(super) async fn cancel(
     directories: &Directories,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
-    let moving = admin.list_partition_reassignments(None).await?;
+    let all_partitions = None;
+    let moving = admin.list_partition_reassignments(all_partitions).await?;
     let active: BTreeSet<TopicPartition> = plan.keys().filter(|key| moving.contains_key(key)).cloned().collect();
     let plural = if active.len() == 1 { "" } else { "s" };
     if active.is_empty() {
         printed.line("None of the specified partition reassignments are active.");
     } else {
+        // A reassignment without target replicas is a cancellation.
         let outcomes = admin.alter_partition_reassignments(active.iter().map(|key| (key.clone(), None))).await;
         let title = format!("Error cancelling partition reassignment{plural} for");
         refused(&title, outcomes.iter().filter_map(|(key, outcome)| Some((key, outcome.as_ref().err()?))))?;
         printed.line(format!("Successfully cancelled partition reassignment{plural} for: {}", names(&active)));
     }
+
+    // A move between directories is cancelled by a move to the directory that the replica is still in.
     let moves = directory_moves(admin, directories).await.into_iter();
     let back: Directories = moves
         .filter_map(|(replica, state)| match state {

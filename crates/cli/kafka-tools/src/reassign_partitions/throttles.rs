@@ -24,6 +24,8 @@ struct Route {
     destinations: BTreeSet<i32>,
 }
 
+/// Sets the throttles whose flags are not negative. `moving` has the reassignments in progress, `plan` the new
+/// replicas, and `current` the present replicas of the plan's partitions.
 pub(super) async fn set(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -34,6 +36,7 @@ pub(super) async fn set(
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     if tool.throttle >= 0 {
+        // A throttle has two parts: each topic lists its throttled replicas, and each broker has the rate.
         let routes = routes(moving, plan, current);
         alter(admin, topic_changes(&routes)).await?;
         let brokers: BTreeSet<i32> =
@@ -66,6 +69,7 @@ fn routes(
     }
     for (key, target) in plan {
         let route = routes.entry(key.clone()).or_default();
+        // A partition that is already moving keeps its sources, because its current replicas include those being added.
         if route.sources.is_empty() {
             route.sources = current.get(key).into_iter().flatten().copied().collect();
         }
@@ -74,6 +78,8 @@ fn routes(
     routes
 }
 
+/// The throttled replicas of each topic, as `PARTITION:BROKER` pairs. The sources are throttled as leaders, and the
+/// destinations as followers.
 fn topic_changes(routes: &BTreeMap<TopicPartition, Route>) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
     let topics: BTreeSet<&str> = routes.keys().map(|key| &*key.topic).collect();
     let changes = topics.into_iter().map(|topic| {
@@ -96,12 +102,14 @@ fn topic_changes(routes: &BTreeMap<TopicPartition, Route>) -> Vec<(ConfigResourc
 /// covers all brokers.
 pub(super) async fn clear(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result<(), Failure> {
     let mut brokers: BTreeSet<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
+    // The plan's brokers are added, because one that is down is not among the nodes.
     brokers.extend(plan.values().flatten());
     let ids: Vec<i32> = brokers.iter().copied().collect();
     let plural = if brokers.len() == 1 { "" } else { "s" };
     printed.line(format!("Clearing broker-level throttles on broker{plural} {}", list(&ids)));
     let changes = || [LEADER_RATE, FOLLOWER_RATE, DIRECTORY_RATE].map(ConfigChange::delete).to_vec();
     alter(admin, brokers.into_iter().map(|id| (ConfigResource::broker(id), changes())).collect()).await?;
+
     let topics: BTreeSet<&str> = plan.keys().map(|key| &*key.topic).collect();
     let plural = if topics.len() == 1 { "" } else { "s" };
     let names: Vec<&str> = topics.iter().copied().collect();

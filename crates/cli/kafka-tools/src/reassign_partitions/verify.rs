@@ -11,6 +11,8 @@ use vltava_client::{Admin, TopicPartitionReplica};
 use super::{Directories, ReassignPartitions, throttles};
 use crate::printed::{Printed, message};
 
+/// Prints the state of the plan's moves, between brokers and between directories. It removes the throttles once nothing
+/// moves any more.
 pub(super) async fn run(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -24,6 +26,7 @@ pub(super) async fn run(
     // An empty line where there are none, as Kafka's tool has it.
     printed.line(lines.join("\n"));
     let done = moves.values().all(Move::is_done);
+    // The brokers' rates also limit the reassignments of other plans, so those must have ended too.
     if !any_moves && done && !tool.preserve_throttles {
         throttles::clear(admin, plan, printed).await?;
     }
@@ -32,9 +35,11 @@ pub(super) async fn run(
 
 /// Prints the state of each partition. Returns whether any reassignment is in progress, also outside the plan.
 async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result<bool, Failure> {
-    let moving = admin.list_partition_reassignments(None).await?;
-    let still: BTreeSet<&str> = plan.keys().filter(|key| !moving.contains_key(key)).map(|key| &*key.topic).collect();
-    let described = admin.describe_topics(still).await;
+    let all_partitions = None;
+    let moving = admin.list_partition_reassignments(all_partitions).await?;
+    let settled_topics: BTreeSet<&str> =
+        plan.keys().filter(|key| !moving.contains_key(key)).map(|key| &*key.topic).collect();
+    let described = admin.describe_topics(settled_topics).await;
     printed.line("Status of partition reassignment:");
     for (key, target) in plan {
         if moving.contains_key(key) {
@@ -51,6 +56,7 @@ async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result
             }
             _ => None,
         };
+        // A topic or a partition that does not exist is reported with no replicas.
         let replicas = replicas.unwrap_or_default();
         printed.line(match replicas == *target {
             true => format!("Reassignment of partition {key} is completed."),
@@ -77,6 +83,7 @@ pub(super) enum Move {
 }
 
 impl Move {
+    /// Whether the replica exists and does not move, even if it is not in its target directory.
     fn is_done(&self) -> bool {
         matches!(self, Move::Done | Move::Elsewhere(_))
     }
@@ -109,11 +116,13 @@ pub(super) async fn directory_moves(admin: &Admin, targets: &Directories) -> BTr
     for (broker, outcome) in admin.describe_log_dirs(brokers).await {
         for (path, directory) in outcome.unwrap_or_default() {
             for (partition, replica) in directory.into_iter().flat_map(|directory| directory.replicas) {
+                // During a move, the broker reports the incomplete copy in the new directory as a future replica.
                 let place = if replica.is_future { &mut future } else { &mut current };
                 place.insert(TopicPartitionReplica { partition, broker }, path.clone());
             }
         }
     }
+
     let state = |replica: &TopicPartitionReplica, target: &String| match (current.get(replica), future.get(replica)) {
         (None, _) => Move::NoReplica,
         (Some(current), Some(future)) => Move::Active { current: current.clone(), future: future.clone() },

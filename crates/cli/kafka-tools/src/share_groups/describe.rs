@@ -27,6 +27,7 @@ const STATE: &[Column] = &[
     ("#MEMBERS", 0),
 ];
 
+/// Prints one table for each group: its members, its state, or by default its offsets.
 pub(super) async fn run(
     tool: &ShareGroups,
     admin: &Admin,
@@ -55,6 +56,7 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// The rows for the columns `MEMBERS`, sorted by member id.
 fn members(group: &GroupDescription) -> Vec<Vec<String>> {
     let rows = group.members.iter().map(|member| {
         vec![
@@ -72,6 +74,7 @@ fn members(group: &GroupDescription) -> Vec<Vec<String>> {
     rows
 }
 
+/// The one row for the columns `STATE`.
 async fn state(admin: &Admin, group: &GroupDescription) -> Result<Vec<String>, AdminError> {
     let node = admin.nodes().await?.into_iter().find(|node| Some(node.id) == group.coordinator);
     Ok(vec![
@@ -84,6 +87,7 @@ async fn state(admin: &Admin, group: &GroupDescription) -> Result<Vec<String>, A
     ])
 }
 
+/// The rows for the columns `OFFSETS`. A partition without a start offset shows no leader epoch either.
 async fn offsets(admin: &Admin, group: &str) -> Result<Vec<Vec<String>>, AdminError> {
     let mut rows = Vec::new();
     for (key, offset) in admin.list_share_group_offsets(group).await? {

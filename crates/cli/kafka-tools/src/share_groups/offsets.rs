@@ -15,6 +15,7 @@ use crate::java;
 use crate::printed::{Printed, failure, message};
 use crate::streams_application_reset::partitions;
 
+/// Computes and prints the group's new start offsets, and with `--execute` applies them.
 pub(super) async fn reset(
     tool: &ShareGroups,
     admin: &Admin,
@@ -24,6 +25,7 @@ pub(super) async fn reset(
     if !tool.execute && !tool.dry_run {
         return Err(Failure::new("--reset-offsets needs --execute or --dry-run"));
     }
+    // The group must have no members. One that does not exist yet can be given offsets.
     match admin.describe_share_groups(&[group.to_owned()]).await.remove(group) {
         Some(Ok(described)) if !described.members.is_empty() => {
             return Err(Failure::new(format!("Share group '{}' is not empty.", terminal::name(group))));
@@ -31,6 +33,9 @@ pub(super) async fn reset(
         Some(Err(error)) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(failure(error)),
         _ => {}
     }
+
+    // A target is a position such as "earliest" or a time, and the plan resolves it to an offset. `new_offsets` warns
+    // of each offset that differs from its target.
     let planned = admin.plan_share_group_offsets(group, targets(tool, admin, group).await?).await;
     let offsets = planned.and_then(|planned| new_offsets(planned, printed)).map_err(failure)?;
     if tool.execute && !offsets.is_empty() {
@@ -38,16 +43,20 @@ pub(super) async fn reset(
             result.map_err(|error| failure(error).about(key))?;
         }
     }
+
+    // Kafka's tool prints the partitions in the order of a Java hash map.
     let keys = java::partitions(offsets.keys().cloned().collect());
     let plans = [(group.to_owned(), keys.into_iter().map(|key| (key.clone(), offsets[&key])).collect())];
     if tool.export {
-        export(&plans, true, printed)
+        let one_group = true;
+        export(&plans, one_group, printed)
     } else {
         show(&plans, printed)
     }
     Ok(())
 }
 
+/// The partitions that are reset, each with its target. They come from `--from-file`, or else from the flags.
 async fn targets(
     tool: &ShareGroups,
     admin: &Admin,
@@ -56,9 +65,11 @@ async fn targets(
     let target = tool.target.target();
     if let Some(path) = &target.from_file {
         let file = OffsetsFile::read(path)?;
+        // `check_use` fails if the file has rows, and none of them is for this group.
         return file.check_use(&tool.group).map(|()| file.targets(group));
     }
     let missing = || Failure::new("--reset-offsets needs a target, such as --to-earliest or --to-offset");
+    // `shared` is the one target that the flags give to all partitions.
     let target = target.shared(Clock::system().now_ms()).ok_or_else(missing)?;
     let keys = if tool.all_topics {
         admin.list_share_group_offsets(group).await.map_err(failure)?.into_keys().collect()
@@ -70,6 +81,8 @@ async fn targets(
     Ok(keys.into_iter().map(|key| (key, target)).collect())
 }
 
+/// Deletes the group's offsets for whole topics, and prints the outcome for each. If the whole request fails, every
+/// topic gets its error.
 pub(super) async fn delete(admin: &Admin, group: &str, topics: &[String], printed: &mut Printed) {
     let results = admin.delete_share_group_offsets(group, topics).await.unwrap_or_else(|error| {
         complain(printed, &message(&error));
@@ -78,5 +91,6 @@ pub(super) async fn delete(admin: &Admin, group: &str, topics: &[String], printe
     let rows = results.into_iter().map(|(topic, result)| {
         vec![topic, result.map_or_else(|error| format!("Error: {}", message(&error)), |()| "Successful".to_owned())]
     });
-    printed.text(format!("\n{}", table(&[("TOPIC", 15), ("STATUS", 0)], rows.collect(), false)));
+    let verbose = false;
+    printed.text(format!("\n{}", table(&[("TOPIC", 15), ("STATUS", 0)], rows.collect(), verbose)));
 }

@@ -7,6 +7,7 @@ use vltava_client::{Admin, StreamsGroupDescription, StreamsTasks};
 use super::{StreamsGroups, failure};
 use crate::printed::Printed;
 
+/// Prints the group's topology, or one table: its members, its state, or by default its offsets.
 pub(super) async fn run(
     tool: &StreamsGroups,
     admin: &Admin,
@@ -25,6 +26,7 @@ pub(super) async fn run(
         }
         return Ok(());
     }
+
     if group.members.is_empty() {
         printed.error(format!("Streams group '{}' has no active members.", terminal::name(&group.group_id)));
     }
@@ -35,6 +37,8 @@ pub(super) async fn run(
     } else {
         (OFFSET_COLUMNS, offsets(admin, group).await?)
     };
+
+    // Each row has a cell for every column. Those that only `--verbose` shows are removed here.
     let is_shown = |column: &str| tool.verbose || !VERBOSE_COLUMNS.contains(&column);
     let shown = |row: Vec<String>| {
         row.into_iter().zip(columns).filter(|(_, column)| is_shown(column)).map(|(cell, _)| cell).collect()
@@ -71,6 +75,7 @@ const VERBOSE_COLUMNS: &[&str] = &[
     "LOG-END-OFFSET",
 ];
 
+/// The rows for `MEMBER_COLUMNS`. With `verbose`, a member's target tasks follow its current ones.
 fn members(group: &StreamsGroupDescription, verbose: bool) -> Vec<Vec<String>> {
     let rows = group.members.iter().map(|member| {
         let target = if verbose { tasks("TARGET-", &member.target) } else { String::new() };
@@ -90,6 +95,7 @@ fn members(group: &StreamsGroupDescription, verbose: bool) -> Vec<Vec<String>> {
 }
 
 /// Formats tasks as in `ACTIVE: 0:[0,1]; 1:[0]; `.
+/// The number before each colon is a subtopology's id, and the list has its partitions.
 fn tasks(prefix: &str, tasks: &StreamsTasks) -> String {
     let mut text = String::new();
     for (role, lists) in [("ACTIVE", &tasks.active), ("STANDBY", &tasks.standby)] {
@@ -103,6 +109,7 @@ fn tasks(prefix: &str, tasks: &StreamsTasks) -> String {
     text
 }
 
+/// The one row for `STATE_COLUMNS`.
 async fn state(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<String>, Failure> {
     let node = admin.nodes().await.map_err(failure)?.into_iter().find(|node| Some(node.id) == group.coordinator);
     Ok(vec![
@@ -116,8 +123,10 @@ async fn state(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<Str
     ])
 }
 
+/// The rows for `OFFSET_COLUMNS`.
 async fn offsets(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<Vec<String>>, Failure> {
     let mut rows = Vec::new();
+    // `group_lag` takes the description that all group types share, so the group is described again.
     for described in admin.describe_groups([&group.group_id]).await.into_values() {
         for (key, lag) in admin.group_lag(&described.map_err(failure)?).await.map_err(failure)? {
             let lag = lag.map_err(failure)?;

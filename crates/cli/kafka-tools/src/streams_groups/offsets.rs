@@ -11,6 +11,7 @@ use super::{StreamsGroups, failure, source_topics};
 use crate::printed::{Printed, message};
 use crate::streams_application_reset::{partitions, reset_offsets};
 
+/// The partitions that `--input-topic` or `--all-input-topics` selects.
 async fn scope(
     tool: &StreamsGroups,
     admin: &Admin,
@@ -25,6 +26,7 @@ async fn scope(
     }
 }
 
+/// Computes and prints the group's new offsets, and with `--execute` commits them.
 pub(super) async fn reset(
     tool: &StreamsGroups,
     admin: &Admin,
@@ -42,9 +44,11 @@ pub(super) async fn reset(
         file.targets(id)
     } else {
         let missing = || Failure::new("--reset-offsets needs a target, such as --to-earliest or --to-offset");
+        // `shared` is the one target that the flags give to all partitions, such as "earliest" or a time.
         let target = target.shared(Clock::system().now_ms()).ok_or_else(missing)?;
         scope(tool, admin, group).await?.into_iter().map(|key| (key, target)).collect()
     };
+
     let offsets = reset_offsets(admin, id, targets, tool.execute).await?;
     if !tool.execute && !tool.dry_run {
         printed.error("Nothing was changed: use --execute to apply these offsets, or --dry-run to only show them.");
@@ -62,6 +66,7 @@ pub(super) async fn reset(
     Ok(())
 }
 
+/// Deletes the group's offsets, and prints the outcome for each partition. Any error gives exit code 1.
 pub(super) async fn delete(
     tool: &StreamsGroups,
     admin: &Admin,

@@ -46,14 +46,18 @@ impl Cluster {
     pub fn run(self) -> Result<ExitCode, Failure> {
         block_on(async {
             let mut signals = Signals::listen()?;
+            // The layout has each node's ports, files and configuration. The three services are added if their ports
+            // are free.
             let mut layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
             layout.add_registry().await;
             layout.add_proxy().await;
             layout.add_consoles().await;
+            // This writes the nodes' files. The lock keeps a second command out of the directory until this one ends.
             let _lock = layout.prepare().await?;
             if layout.ids().count() == 2 {
                 terminal::warn("two nodes survive the loss of neither, because the quorum needs both; start three");
             }
+
             let mut nodes = Nodes::new(&layout);
             let outcome = tokio::select! {
                 outcome = self.supervise(&layout, &mut nodes) => outcome,
@@ -62,6 +66,7 @@ impl Cluster {
                     Ok(ExitCode::SUCCESS)
                 }
             };
+            // A further signal kills the nodes that are still stopping. `is_clean` is true if all have stopped cleanly.
             let is_clean = nodes.stop(signals.any()).await;
             outcome.map(|code| if is_clean { code } else { ExitCode::FAILURE })
         })
@@ -85,6 +90,7 @@ impl Cluster {
     }
 }
 
+/// What the command prints when the cluster is ready: its addresses, and each node's process and files.
 fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let mut table = Table::new(&["NODE", "PID", "ADDRESS", "METRICS", "LOG"]);
     let mut described = Vec::new();

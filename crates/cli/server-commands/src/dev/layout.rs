@@ -36,6 +36,8 @@ const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - ports::CONSOLE;
 /// The same for the first node's REST proxy.
 const PROXY_DISTANCE: u16 = DEFAULT_PORT - ports::PROXY;
 const CLUSTER_FILE: &str = "cluster.properties";
+/// The accept queue of a port that is opened only to see whether it is free, and is closed again at once.
+const PROBE_BACKLOG: u32 = 1;
 
 /// Keys that `--set` rejects because they contradict the layout, besides those of [`Layout::identity`].
 const RESERVED_KEYS: [&str; 5] =
@@ -68,12 +70,14 @@ impl Layout {
         set: Vec<(String, String)>,
     ) -> Result<Layout, Failure> {
         let absolute = std::path::absolute(directory).map_err(|error| unusable(directory, &error))?;
+        // `log.dirs` is a list, so a comma would split the path.
         if absolute.to_str().is_none_or(|path| path.contains(',')) {
             let path = absolute.display();
             return Err(Failure::usage(format!(
                 "log.dirs needs UTF-8 without commas, not {path}; choose another --dir"
             )));
         }
+        // The directory of an earlier run decides the cluster id and the number of nodes.
         let (cluster_id, nodes) = match (stored(directory)?, nodes) {
             (Some((_, stored)), Some(nodes)) if stored != nodes => {
                 return Err(Failure::new(format!(
@@ -104,7 +108,7 @@ impl Layout {
             return;
         }
         let port = ports::REGISTRY;
-        match Port::open("localhost", port, 1).await {
+        match Port::open("localhost", port, PROBE_BACKLOG).await {
             Ok(_) => self.registry = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a Schema Registry: port {port}: {error}")),
         }
@@ -115,8 +119,9 @@ impl Layout {
         if !services::is_built("proxy") || self.set.iter().any(|(key, _)| key == PROXY_KEY) {
             return;
         }
+        // A low client port leaves no port for the proxy. Port 0 would select a random one.
         let Some(port) = self.port.checked_sub(PROXY_DISTANCE).filter(|port| *port > 0) else { return };
-        match Port::open("localhost", port, 1).await {
+        match Port::open("localhost", port, PROBE_BACKLOG).await {
             Ok(_) => self.proxy = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a REST proxy: port {port}: {error}")),
         }
@@ -128,10 +133,11 @@ impl Layout {
             return;
         }
         for id in self.ids() {
+            // The offset 0 gives the node's client port. A low one leaves no port for the console.
             let Some(port) = self.port_of(id, 0).checked_sub(CONSOLE_DISTANCE).filter(|port| *port > 0) else {
                 continue;
             };
-            match Port::open("localhost", port, 1).await {
+            match Port::open("localhost", port, PROBE_BACKLOG).await {
                 Ok(_) => _ = self.consoles.insert(id, format!("localhost:{port}")),
                 Err(error) => terminal::warn(&format!("node {id} runs without a console: port {port}: {error}")),
             }
@@ -155,6 +161,7 @@ impl Layout {
     pub(super) async fn prepare(&self) -> Result<Lock, Failure> {
         let settings = self.ids().map(|id| self.settings(id)).collect::<Result<Vec<_>, _>>()?;
         self.check_ports().await?;
+
         let disk = Disk::os();
         let failed = |error| unusable(&self.directory, &error);
         disk.create_dir_all_durably(&self.directory).map_err(failed)?;
@@ -162,6 +169,7 @@ impl Layout {
             let directory = self.directory.display();
             Failure::new(format!("another `vltava dev cluster` uses {directory}; stop it, or choose another --dir"))
         })?;
+
         let cluster = format!("cluster.id={}\nnodes={}\n", self.cluster_id, self.nodes);
         disk.write_durably(&self.directory.join(CLUSTER_FILE), cluster.as_bytes()).map_err(failed)?;
         let format =
@@ -186,10 +194,14 @@ impl Layout {
                  start each node with `vltava serve`"
             )));
         }
+
         let pairs: Vec<String> = self.properties(id).iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let (settings, mut warnings) = config_file::load(None, &pairs)?;
+        let no_file = None;
+        let (settings, mut warnings) = config_file::load(no_file, &pairs)?;
         warnings.extend(roles::replication_warning(&settings, self.nodes));
+        // This rejects the settings of a service that this build lacks.
         services::check_features(&settings)?;
+        // Every node has the same `--set` keys, so only the first node's warnings are printed.
         let of_user = warnings.iter().filter(|warning| id == 1 && self.set.iter().any(|(key, _)| key == warning.key()));
         for warning in of_user {
             terminal::warn(&warning.to_string());
@@ -197,9 +209,11 @@ impl Layout {
         Ok(settings)
     }
 
+    /// A node's `server.properties`. Each later source overrides the earlier ones, so `--set` can change the defaults.
     fn properties(&self, id: NodeId) -> Vec<(String, String)> {
         let replicas = self.nodes.min(3).to_string();
         let min_isr = self.nodes.min(2).to_string();
+        // The replication settings fit the number of nodes, and groups get their assignments without a delay.
         let defaults = [
             ("default.replication.factor", replicas.as_str()),
             ("min.insync.replicas", &min_isr),
@@ -214,6 +228,7 @@ impl Layout {
             ("group.streams.initial.rebalance.delay.ms", "0"),
             ("group.streams.assignment.interval.ms", "0"),
         ];
+
         let mut pairs = Vec::new();
         for (key, value) in self.identity(id).iter() {
             pairs::set(&mut pairs, key, value);
@@ -224,6 +239,7 @@ impl Layout {
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, REGISTRY_KEY, address);
         }
+        // The other nodes need the first one's registry to validate schemas.
         if let Some(url) = self.registry_url().filter(|_| id != 1) {
             pairs::set(&mut pairs, "confluent.schema.registry.url", &url);
         }
@@ -254,11 +270,12 @@ impl Layout {
         ]
     }
 
+    /// Fails if a client, controller or metrics port of any node cannot be opened.
     async fn check_ports(&self) -> Result<(), Failure> {
         for (purpose, offset) in [("client", 0), ("controller", CONTROLLER_OFFSET), ("metrics", METRICS_OFFSET)] {
             for id in self.ids() {
                 let port = self.port_of(id, offset);
-                if let Err(error) = Port::open("localhost", port, 1).await {
+                if let Err(error) = Port::open("localhost", port, PROBE_BACKLOG).await {
                     return Err(Failure::new(format!(
                         "cannot open port {port}, the {purpose} port of node {id}: {error}; stop the process that \
                          uses it, or move all ports with --port"
@@ -277,6 +294,7 @@ impl Layout {
         &self.cluster_id
     }
 
+    /// A node's port of one kind. `offset` is the distance of that kind from the client ports, which have the offset 0.
     fn port_of(&self, id: NodeId, offset: u16) -> u16 {
         self.port + offset + (id - 1) as u16
     }

@@ -92,6 +92,7 @@ impl CopyTopic {
                 copy_to_other_cluster()
             )));
         }
+        // No topic name has these characters. They suggest an attempt to name another cluster.
         if let Some(name) = [&self.source, &self.target].into_iter().find(|name| name.contains([':', '/', '@'])) {
             return Err(Failure::usage(format!(
                 "{} is not the name of a topic; {}",
@@ -99,6 +100,7 @@ impl CopyTopic {
                 copy_to_other_cluster()
             )));
         }
+
         let report = block_on_workers(async {
             let mut stop = Stop::new()?;
             tokio::select! {
@@ -111,6 +113,7 @@ impl CopyTopic {
         Ok(report?.print(connect.json)?)
     }
 
+    /// Runs the whole copy, or continues an interrupted one.
     async fn copy(&self, connect: &Connect) -> Result<Report, Failure> {
         let settings = self.registry.settings(connect, &[])?;
         let subjects = Subjects::new(&settings)?;
@@ -121,10 +124,13 @@ impl CopyTopic {
         settings.warn(&warnings);
         let admin = settings.admin(config.client.clone())?;
 
+        // A layout is a topic's id, partition count, replication factor and configuration.
         let source = Layout::of(&admin, &self.source).await?;
         let target = Target::open(&admin, &self.target, &self.source, &source).await?;
         let progress = Progress::new(&admin, &self.target, source.id, target.id);
+        // For each partition, this is where an earlier run has stopped, or else the start.
         let resumed = progress.load(source.partitions).await?;
+        // An existing target may still have settings that would replace or reject the records' timestamps.
         target.accept_any_time(&admin).await?;
 
         let is_resumed = resumed.iter().any(|partition| partition.next_offset > 0);
@@ -133,12 +139,17 @@ impl CopyTopic {
         let transfer =
             Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
         let Copied { count: copied, has_schemas, has_skipped } = transfer.run(resumed).await?;
+        // While the copy was interrupted, or among the offsets that it skipped, the source may have removed a
+        // tombstone. The target would then keep a deleted key, which the comparison finds.
         if tombstones::may_be_missed(&source, started_ms, is_resumed || has_skipped) {
             tombstones::compare(&client, [&self.source, &self.target], &source).await?;
         }
 
         let subjects = subjects.copy(&self.source, &self.target, has_schemas).await;
+        // The target gets the source's timestamp and schema validation settings only when it has its records and
+        // subjects.
         target.restore_keys(&admin, &source).await?;
+        // The progress is deleted last, so that a run that fails before can be repeated.
         progress.delete().await;
 
         let mut report = Report::new();

@@ -69,7 +69,10 @@ pub(super) struct Resumed {
 
 impl Resumed {
     /// `None` if the target has records that the copy did not write, or has lost some that it did.
+    /// `last` is the last announced round with the target offset of its first record, and `end` is the target's end
+    /// offset.
     fn of(last: Option<(Offset, Round)>, end: Offset) -> Option<Resumed> {
+        // Without an announced round, the copy has written nothing, so the partition must be empty.
         let Some((first_offset, round)) = last else { return (end == 0).then(Resumed::default) };
         let count = usize::try_from(end - first_offset).ok()?;
         let arrived: Vec<Offset> = round.offsets().take(count).collect();
@@ -105,6 +108,7 @@ impl<'a> Progress<'a> {
             }
         }
 
+        // The last requests of a killed run may still arrive, so the end offsets are read until they stay the same.
         let is_resumed = !rounds.is_empty();
         let mut ends = self.end_offsets(&partitions).await?;
         let mut earlier_ends = BTreeMap::new();
@@ -135,6 +139,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Stores, for each partition, the target offset at which a round is about to be written.
+    /// Each entry has the partition, that offset and the round.
     pub(super) async fn announce(&self, rounds: &[(i32, Offset, Round)]) -> Result<(), Failure> {
         let commit = |(partition, offset, round): &(i32, Offset, Round)| {
             let metadata = format!("{}{}", self.prefix, round.encode());
@@ -147,6 +152,7 @@ impl<'a> Progress<'a> {
         loop {
             let outcomes = self.admin.alter_group_offsets(&self.group, rounds.iter().map(commit)).await;
             match outcomes.and_then(|outcomes| outcomes.into_values().collect::<Result<(), _>>()) {
+                // The coordinator may not know the new target yet.
                 Err(error)
                     if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && attempts < MAX_COMMIT_ATTEMPTS =>
                 {
@@ -158,6 +164,7 @@ impl<'a> Progress<'a> {
         }
     }
 
+    /// Deletes the group that stores the progress. The copy is complete by then, so a failure is only a warning.
     pub(super) async fn delete(&self) {
         for error in self.admin.delete_groups([self.group.as_str()]).await.into_values().filter_map(Result::err) {
             // A copy without records has no group.

@@ -26,6 +26,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    /// Starts each partition at its offset in `starts`, or at its log start offset if that is higher.
     pub(crate) async fn new(client: ClientConfig, starts: BTreeMap<TopicPartition, Offset>) -> Result<Reader, Failure> {
         let mut consumer = Consumer::new(ConsumerConfig {
             isolation_level: IsolationLevel::ReadCommitted,
@@ -38,7 +39,8 @@ impl Reader {
         })?;
         let log_starts = consumer.beginning_offsets(starts.keys().cloned()).await?;
         let mut unread = BTreeMap::new();
-        // An open transaction hides the later records too, so the copy waits until it has ended.
+        // The end is the high watermark, and not the last stable offset. An open transaction hides the later records
+        // too, so the copy waits until it has ended.
         let specs = starts.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
         for (partition, listed) in consumer.admin().list_offsets(specs, IsolationLevel::ReadUncommitted).await {
             let end = listed.map_err(|error| Failure::from(error).about(&partition))?.offset.unwrap_or(0);
@@ -70,9 +72,11 @@ impl Reader {
         }
         let began = Instant::now();
         let polled = self.consumer.poll(POLL).await?;
+        // Records that were written after the reader's start are left out.
         let is_wanted =
             |record: &&ConsumerRecord| self.unread.get(&record.partition).is_some_and(|(_, end)| record.offset < *end);
         let records: Vec<ConsumerRecord> = polled.iter().filter(is_wanted).cloned().collect();
+        // The consumer skips offsets that retention has deleted before it fetched them.
         for (partition, offset, count) in self.consumer.take_skipped() {
             self.has_skipped = true;
             let count = counted(count, "offset");
@@ -80,6 +84,7 @@ impl Reader {
         }
 
         let before = self.remaining();
+        // The positions decide when a partition is finished, because its last offsets may have no record to deliver.
         for (partition, position) in self.consumer.positions() {
             self.unread.entry(partition).and_modify(|(at, _)| *at = position.offset);
         }
@@ -90,6 +95,7 @@ impl Reader {
         self.check_stall().map(|()| Some(records))
     }
 
+    /// Reports a read that makes no progress, and fails once that has lasted for `STALL_TIMEOUT`.
     fn check_stall(&self) -> Result<(), Failure> {
         let Some(partition) = self.unread.keys().next() else { return Ok(()) };
         if self.stalled > STALL_TIMEOUT {

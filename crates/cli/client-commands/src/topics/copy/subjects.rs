@@ -18,6 +18,7 @@ pub(super) struct Subjects {
 }
 
 impl Subjects {
+    /// Uses the registry that the settings name, or else that of a local cluster, which may not exist.
     pub(super) fn new(settings: &Settings) -> Result<Subjects, Failure> {
         Ok(Subjects { client: connection::named(settings)?.or_else(|| connection::unnamed(settings)) })
     }
@@ -38,9 +39,11 @@ impl Subjects {
         };
 
         let mut has_warned = false;
+        // `explained` awaits the work, and tells the user what it waits for if that takes long.
         for suffix in waiting::explained(connection::WAITING, suffixes(client, source, has_schema)).await {
             let from = format!("{source}-{suffix}");
             let to = format!("{target}-{suffix}");
+            // A subject that is named after a record type counts as one of the values.
             let is_expected = has_schemas[usize::from(suffix != "key")];
             let cause = match waiting::explained(connection::WAITING, copy_subject(client, &from, &to)).await {
                 Ok(is_copied) => {
@@ -49,8 +52,9 @@ impl Subjects {
                     }
                     continue;
                 }
-                // Many clusters have no registry.
+                // Many clusters have no registry, so its absence matters only if the records seemed to have a schema.
                 Err(Error::Unavailable(_) | Error::Registry { status: 404, .. }) if !is_expected => continue,
+                // `copy_subject` returns this error if the target's subject has other schemas.
                 Err(error @ Error::Config(_)) => {
                     format!(
                         "{error}. If no records need them, run `vltava schemas delete {to}` and `vltava topics delete \
@@ -81,7 +85,8 @@ fn remedy(source: &str, target: &str, suffix: &str) -> String {
 /// What follows the topic's name in its subjects. TopicRecordNameStrategy appends a record's name, which has no hyphen.
 async fn suffixes(client: &Client, topic: &str, has_schema: bool) -> Vec<String> {
     let prefix = format!("{topic}-");
-    let subjects = client.subjects(Some(&prefix), false).await.unwrap_or_else(|error| {
+    let include_deleted = false;
+    let subjects = client.subjects(Some(&prefix), include_deleted).await.unwrap_or_else(|error| {
         // Many clusters have no registry.
         if has_schema {
             terminal::warn(&terminal::visible(&format!(
@@ -90,38 +95,43 @@ async fn suffixes(client: &Client, topic: &str, has_schema: bool) -> Vec<String>
         }
         Vec::new()
     });
-    let records =
+    let record_names =
         subjects.iter().filter_map(|subject| subject.strip_prefix(&prefix)).filter(|name| !name.contains('-'));
     let usual = ["key", "value"];
-    usual.into_iter().chain(records.filter(|record| !usual.contains(record))).map(str::to_owned).collect()
+    usual.into_iter().chain(record_names.filter(|record| !usual.contains(record))).map(str::to_owned).collect()
 }
 
-/// Returns false if the source has no such subject. It can be repeated after an interruption.
+/// Registers the versions of the subject `from` under `to`, and copies its configuration. Returns false if the source
+/// has no such subject. It can be repeated after an interruption.
 async fn copy_subject(client: &Client, from: &str, to: &str) -> Result<bool, Error> {
     let wanted = versions(client, from).await?;
     if wanted.is_empty() {
         return Ok(false);
     }
     let present = versions(client, to).await?;
+    // An interrupted run leaves the first of the source's versions. Anything else belongs to another subject.
     if present.len() > wanted.len() || present.iter().zip(&wanted).any(|(own, other)| own.id != other.id) {
         return Err(Error::Config(format!("{to} already has other schemas")));
     }
 
-    let config = client.config(Some(from), false).await?;
+    let include_inherited = false;
+    let config = client.config(Some(from), include_inherited).await?;
+    let normalize = false;
     let mut is_relaxed = false;
     for version in &wanted[present.len()..] {
-        match client.register(to, &version.definition, false).await {
-            // The source got this version under another compatibility level.
+        match client.register(to, &version.definition, normalize).await {
+            // The source got this version under another compatibility level, so the check is off until the end.
             Err(Error::Registry { status: INCOMPATIBLE, .. }) => {
                 is_relaxed = true;
                 client
                     .set_config(Some(to), Map::from_iter([("compatibility".to_owned(), Value::from("NONE"))]))
                     .await?;
-                client.register(to, &version.definition, false).await?
+                client.register(to, &version.definition, normalize).await?
             }
             registered => registered?,
         };
     }
+
     if is_relaxed {
         client.delete_config(Some(to)).await?;
     }
@@ -131,14 +141,16 @@ async fn copy_subject(client: &Client, from: &str, to: &str) -> Result<bool, Err
     Ok(true)
 }
 
+/// The subject's versions. It is empty if the subject does not exist.
 async fn versions(client: &Client, subject: &str) -> Result<Vec<Version>, Error> {
-    let numbers = match client.versions(subject, false).await {
+    let include_deleted = false;
+    let numbers = match client.versions(subject, include_deleted).await {
         Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => Vec::new(),
         numbers => numbers?,
     };
     let mut versions = Vec::new();
     for number in numbers {
-        versions.push(client.version(subject, Some(number), false).await?);
+        versions.push(client.version(subject, Some(number), include_deleted).await?);
     }
     Ok(versions)
 }

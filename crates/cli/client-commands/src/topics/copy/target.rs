@@ -32,15 +32,20 @@ pub(super) struct Target {
 
 impl Target {
     /// Creates the topic, or checks that an existing one can take the records.
+    /// A `Layout` is a topic's id, partition count, replication factor and configuration.
     pub(super) async fn open(admin: &Admin, name: &str, source_name: &str, source: &Layout) -> Result<Target, Failure> {
+        // A time key is strict if it has another value than the one that keeps timestamps. It is returned with that
+        // one. An empty value means that the broker has no such key.
         let strict_keys = |layout: &Layout| -> Vec<_> {
             TIME_KEYS.into_iter().filter(|(key, keeping)| ![*keeping, ""].contains(&layout.value(key))).collect()
         };
         let relaxed = strict_keys(source);
         let request = relaxed.iter().fold(source.new_topic(name), |topic, (key, value)| topic.config(*key, *value));
         let validates = |key: &&str| SchemaOptions::is_turned_on_by(key, source.value(key));
+        // The switches are the keys that turn on the schema validation of record keys and of values.
         let validation_keys: Vec<&str> = SchemaOptions::SWITCHES.into_iter().filter(validates).collect();
         let request = validation_keys.iter().fold(request, |topic, key| topic.config(*key, "false"));
+
         for outcome in admin.create_topics([request], Execution::Apply).await.into_values() {
             match outcome {
                 Ok(_) => {}
@@ -53,6 +58,7 @@ impl Target {
             }
         }
 
+        // The topic may have existed before, so its own layout is checked against the source's.
         let own = await_layout(admin, name).await?;
         if own.partitions != source.partitions && has_records(admin, name, own.partitions).await {
             return Err(Failure::new(format!(
@@ -70,13 +76,16 @@ impl Target {
                 super::copy_through_file(source_name, name)
             )));
         }
+        // The copy changes only the time keys that are strict on the source too. The user must change any other.
         let own_strict = strict_keys(&own);
         if let Some((key, keeping)) = own_strict.iter().find(|setting| !relaxed.contains(setting)) {
             return Err(Failure::new(format!(
                 "{name} would not keep the records' times; run `vltava configs alter --topic {name} --set {key}={keeping}`"
             )));
         }
+
         warn_of_differences(name, &own, source, &validation_keys);
+        // Without the delete policy, or with `retention.ms=-1`, the retention is unlimited.
         let retention_ms = |layout: &Layout| {
             let is_deleted = layout.value("cleanup.policy").contains("delete");
             layout.value("retention.ms").parse::<u64>().ok().filter(|_| is_deleted).unwrap_or(u64::MAX)
@@ -99,6 +108,8 @@ impl Target {
         })
     }
 
+    /// Sets the time keys of an existing target so that it keeps the records' timestamps, and waits for the brokers to
+    /// get the change.
     pub(super) async fn accept_any_time(&self, admin: &Admin) -> Result<(), Failure> {
         if self.needs_change {
             self.alter(admin, self.relaxed.iter().map(|(key, value)| ConfigChange::set(*key, *value)).collect())
@@ -108,6 +119,7 @@ impl Target {
         Ok(())
     }
 
+    /// Gives the complete copy the source's time keys and schema validation.
     pub(super) async fn restore_keys(&self, admin: &Admin, source: &Layout) -> Result<(), Failure> {
         let restore = |(key, _): &(&str, &str)| match source.overrides.get(*key) {
             Some(value) => ConfigChange::set(*key, value),
@@ -124,14 +136,14 @@ impl Target {
     }
 }
 
-/// A partition that does not respond may have some.
+/// Whether any partition has ever had a record. One that does not respond may have some, so it counts as true.
 async fn has_records(admin: &Admin, name: &str, partitions: i32) -> bool {
     let specs = (0..partitions).map(|number| (TopicPartition::new(name, number), OffsetSpec::Latest));
     let ends = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
     !ends.into_values().all(|end| end.is_ok_and(|end| end.offset == Some(0)))
 }
 
-/// The broker that is asked may not know a new topic yet.
+/// Reads the topic's layout, with retries, because the queried broker may not know a new topic yet.
 async fn await_layout(admin: &Admin, name: &str) -> Result<Layout, Failure> {
     for _ in 1..MAX_LOOKUPS {
         if let Ok(layout) = Layout::of(admin, name).await {
@@ -142,6 +154,8 @@ async fn await_layout(admin: &Admin, name: &str) -> Result<Layout, Failure> {
     Layout::of(admin, name).await
 }
 
+/// Warns of the keys in which an existing target differs from the source. The time keys and those in `set_later` differ
+/// on purpose until the copy is complete.
 fn warn_of_differences(name: &str, own: &Layout, source: &Layout, set_later: &[&str]) {
     let is_time_key = |key: &str| TIME_KEYS.iter().any(|(time_key, _)| *time_key == key);
     let mut keys: Vec<&str> = source.overrides.keys().chain(own.overrides.keys()).map(String::as_str).collect();

@@ -20,6 +20,7 @@ const MAX_KEYS: usize = 4_000_000;
 const SOURCE_READS: u32 = 3;
 
 /// Whether the source may have removed a tombstone before a copy that started at this time has read it.
+/// `has_gap` says that the copy was resumed, or has skipped deleted offsets.
 pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> bool {
     let retention_ms: i64 = source.value("delete.retention.ms").parse().unwrap_or(0);
     source.value("cleanup.policy").contains("compact")
@@ -27,6 +28,7 @@ pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> 
 }
 
 /// Fails if the target has a value for a key of which the source has no record.
+/// `name` is the source's name, and `source` has its partition count and configuration.
 pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], source: &Layout) -> Result<(), Failure> {
     let from_start = |topic: &str| (0..source.partitions).map(|index| (TopicPartition::new(topic, index), 0)).collect();
     // Retention removes an older key without a tombstone, and will remove it from the target too.
@@ -34,6 +36,8 @@ pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], so
     let retention_ms = retention_ms.filter(|ms| *ms >= 0 && source.value("cleanup.policy").contains("delete"));
     let retained_from_ms = retention_ms.map_or(i64::MIN, |ms| Clock::system().now_ms() - ms);
 
+    // Each pass covers the range of key hashes that fits in memory. It collects the target's keys that have a value,
+    // and removes those that the source has. Any key that is left was deleted from the source.
     let mut next_hash = Some(0);
     while let Some(first_hash) = next_hash {
         let mut keys = LiveKeys::new(first_hash, MAX_KEYS);
@@ -51,6 +55,7 @@ pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], so
                  `delete.retention.ms` of {name}; raise it if the copy needs longer"
             )));
         }
+        // The overflow after `u64::MAX` ends the last pass.
         next_hash = keys.hashes.end().checked_add(1);
     }
     Ok(())
@@ -86,6 +91,8 @@ impl LiveKeys {
         LiveKeys { hashes: first_hash..=u64::MAX, limit, places: BTreeMap::new() }
     }
 
+    /// Applies a record of the target. A tombstone, or a record older than `retained_from_ms`, takes its key out of the
+    /// comparison.
     fn add(&mut self, record: &ConsumerRecord, retained_from_ms: i64) {
         let hash = key_hash(record);
         if record.key.is_none() || record.value.is_none() || record.timestamp_ms < retained_from_ms {
@@ -93,6 +100,7 @@ impl LiveKeys {
         } else if self.hashes.contains(&hash) {
             self.places.insert(hash, (record.partition.partition, record.offset));
         }
+        // Over the limit, the highest hash is left to a later pass.
         if self.places.len() > self.limit
             && let Some((highest, _)) = self.places.pop_last()
         {

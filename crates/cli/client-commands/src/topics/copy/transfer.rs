@@ -45,10 +45,13 @@ struct Lane {
     expected: BTreeMap<Offset, u64>,
     /// The target offset of the next record.
     next_offset: Offset,
+    /// The records that are read and not yet part of a round.
     queue: VecDeque<ConsumerRecord>,
 }
 
 impl Transfer<'_> {
+    /// Copies the records that exist at its start. `resumed` has, by partition number, where an earlier run has
+    /// stopped.
     pub(super) async fn run(&self, resumed: Vec<Resumed>) -> Result<Copied, Failure> {
         let mut lanes = self.lanes(&resumed).await?;
         let partitions: Vec<_> =
@@ -58,6 +61,7 @@ impl Transfer<'_> {
         let producer = Producer::new(self.config.clone())?;
         warn_of_deleted(&producer.admin(), partitions.iter().zip(&lanes)).await;
 
+        // The minimum of 1 keeps the percentage from a division by zero.
         let total = reader.remaining().max(1) as f64;
         let mut copied = Copied::default();
         while let Some(records) = reader.next().await? {
@@ -67,6 +71,7 @@ impl Transfer<'_> {
                 }
                 self.enqueue(&mut lanes, record)?;
             }
+            // A round holds a limited number of offset ranges, so the records of one poll may need several.
             while lanes.iter().any(|lane| !lane.queue.is_empty()) {
                 copied.count += self.round(&producer, &mut lanes).await?;
             }
@@ -77,7 +82,10 @@ impl Transfer<'_> {
     }
 
     /// Reads the records that the last round of an earlier run has left in the target.
+    /// Returns a lane for each partition, with the hashes of those records, which `enqueue` compares with the source's.
     async fn lanes(&self, resumed: &[Resumed]) -> Result<Vec<Lane>, Failure> {
+        // `arrived` has the source offsets of those records. They are the target's last, so this is the target offset
+        // of the first of them.
         let first_arrived = |partition: &Resumed| partition.next_offset - partition.arrived.len() as i64;
         let mut lanes = Vec::new();
         let mut starts = BTreeMap::new();
@@ -113,16 +121,19 @@ impl Transfer<'_> {
     /// Queues a record, or compares it with the target's if an earlier run has written it.
     fn enqueue(&self, lanes: &mut [Lane], record: ConsumerRecord) -> Result<(), Failure> {
         let lane = &mut lanes[record.partition.partition as usize];
+        // `None` is less than any offset, so a partition without arrived records queues every record.
         if Some(record.offset) > lane.written_through {
             self.check(&record)?;
             lane.queue.push_back(record);
+        // A record without an expected hash has been removed from the target since, and cannot be compared.
         } else if lane.expected.remove(&record.offset).is_some_and(|expected| expected != hash(&record)) {
             return Err(diverged(&self.target.name));
         }
         Ok(())
     }
 
-    /// A record that the broker rejected could be overtaken by later ones, so the known causes are found before.
+    /// Fails for a record that cannot be written. A record that the broker rejected could be overtaken by later ones,
+    /// so the known causes are found before it is sent.
     fn check(&self, record: &ConsumerRecord) -> Result<(), Failure> {
         let cause = if record.key.is_none() && self.target.is_compacted {
             let target = &self.target.name;
@@ -141,11 +152,13 @@ impl Transfer<'_> {
         let mut records = Vec::new();
         for (number, lane) in (0..).zip(lanes).filter(|(_, lane)| !lane.queue.is_empty()) {
             let mut round = Round::default();
+            // `add` returns false when the round is full. The other records stay queued for the next one.
             let count = lane.queue.iter().take_while(|record| round.add(record.offset)).count();
             rounds.push((number, lane.next_offset, round));
             records.extend(lane.queue.drain(..count).zip(lane.next_offset..));
             lane.next_offset += count as i64;
         }
+        // The round is stored before it is written, so that a later run can tell which of its records have arrived.
         self.progress.announce(&rounds).await?;
 
         let mut pending = Vec::new();
@@ -165,8 +178,11 @@ impl Transfer<'_> {
         Ok(records.len() as u64)
     }
 
+    /// Passes a record to the producer, with its own partition and timestamp. The result completes when it is
+    /// acknowledged.
     async fn send(&self, producer: &Producer, record: &ConsumerRecord) -> Result<Delivery, Failure> {
         let headers = record.headers.iter();
+        // `check` has rejected header names that are not UTF-8, so the default never applies.
         let headers: Vec<_> =
             headers.map(|header| (str::from_utf8(&header.key).unwrap_or_default(), header.value.as_deref())).collect();
         let copy = ProducerRecord {
@@ -187,6 +203,7 @@ impl Transfer<'_> {
                 let written = delivery.await.map_err(|error| {
                     Failure::new(format!("{error}; when that is fixed, the same command continues the copy"))
                 })?;
+                // Another offset means that the target has records that this copy did not write.
                 if written.offset.is_some_and(|offset| offset != announced) {
                     return Err(diverged(&self.target.name));
                 }
@@ -212,7 +229,8 @@ async fn warn_of_deleted<'a>(admin: &Admin, lanes: impl Iterator<Item = (&'a Top
     }
 }
 
-/// It decides only about a warning. A big-endian `long` starts like the wire format too.
+/// Whether the bytes start like the Schema Registry's wire format: a zero, and a schema id whose first byte is zero
+/// too. It decides only about a warning. A big-endian `long` starts the same way, so eight bytes do not count.
 fn seems_to_have_schema(bytes: &[u8]) -> bool {
     matches!(bytes, [0, 0, _, _, _, _, ..]) && bytes.len() != size_of::<i64>()
 }
@@ -226,6 +244,7 @@ fn size(record: &ConsumerRecord) -> usize {
     bytes + bytes / 100 + BATCH_OVERHEAD
 }
 
+/// A hash of what a copy keeps of a record, for the comparison of the source's record with the target's.
 fn hash(record: &ConsumerRecord) -> u64 {
     let mut hasher = DefaultHasher::new();
     (record.timestamp_ms, &record.key, &record.value).hash(&mut hasher);
