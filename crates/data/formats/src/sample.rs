@@ -200,7 +200,8 @@ fn number(bounds: &[Bound], is_integer: bool, multiple_of: Option<&str>) -> f64 
 
 #[cfg(test)]
 mod tests {
-    use crate::{Codec, Schema, SchemaType};
+    use super::*;
+    use crate::schema::SchemaType;
 
     #[test]
     fn long_constant_gives_no_sample_instead_of_a_part() {

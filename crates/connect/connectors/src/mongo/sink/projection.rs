@@ -29,8 +29,8 @@ impl Projection {
     }
 
     /// A path in the allow list that ends at a document with fields, of which the list keeps none.
+    /// It is `None` for a block list.
     pub(super) fn emptied(&self, document: &Document) -> Option<String> {
-        /// It is `None` for a block list.
         self.allows.then(|| emptied(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))))?
     }
 
