@@ -191,8 +191,9 @@ impl Partition {
     fn isr_changed(self: &Arc<Partition>) {
         self.replica_fetches.mark();
         // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
-        // not know yet how many of its records were acknowledged, so this covers the whole log.
-        let is_last_copy = self.replicas().is_some_and(|replicas| replicas.all > 1 && replicas.in_sync == 1);
+        // not know yet how many of its records were acknowledged, so this covers the whole log. That includes a
+        // partition with one replica, which had more during a reassignment.
+        let is_last_copy = self.replicas().is_some_and(|replicas| replicas.in_sync == 1);
         if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
             self.begin_sync_up_to(self.log_end());
         }

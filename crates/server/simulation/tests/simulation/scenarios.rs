@@ -331,6 +331,18 @@ fn last_replica_in_the_isr_fsyncs_what_two_replicas_acknowledged() {
 }
 
 #[test]
+fn only_replica_after_a_reassignment_fsyncs_what_it_has_copied() {
+    let mut world = cluster(&shape(1), &[A], &[]);
+    world.write(A, "moved");
+    world.reassign(&[B]);
+    assert_eq!(world.replica(B).unwrap().log().synced_offset(), 1, "D2: the last copy is not on disk");
+    world.lose_power(B);
+    world.restart(B);
+    world.settle();
+    assert_eq!(world.values(), ["moved"]);
+}
+
+#[test]
 fn synced_records_survive_a_power_cut_of_all_replicas() {
     let mut world = cluster(&Shape { is_synced: true, ..shape(2) }, &[A, B, C], &[]);
     world.write(A, "on disk");
