@@ -262,14 +262,12 @@ fn missing(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
     partition.origin().into_iter().filter(|id| !partition.isr.contains(id))
 }
 
-/// The partition's worst state, or `None` if it is healthy. `origin` has its replicas without those that a reassignment
-/// adds. `canary::planted` is a deliberate bug that only tests turn on.
+/// The partition's worst state, or `None` if it is healthy.
+/// `canary::planted` is a deliberate bug that only tests turn on.
 fn damage(partition: &Partition) -> Option<Damage> {
     if partition.leader.is_none() {
         Some(Damage::Offline)
-    } else if partition.isr.len() < partition.min_isr.min(partition.origin().len())
-        && !types::canary::planted("health-ignores-min-isr")
-    {
+    } else if partition.isr.len() < partition.min_isr && !types::canary::planted("health-ignores-min-isr") {
         Some(Damage::BelowMinIsr)
     } else {
         missing(partition).next().map(|_| Damage::UnderReplicated)

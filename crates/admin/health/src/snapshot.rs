@@ -480,7 +480,10 @@ impl Snapshot {
                 self.brokers.entry(*id).or_insert_with(|| Broker { liveness: Liveness::Unlisted, ..Broker::default() });
             }
             let reassignment = reassignments.remove(&key);
-            let min_isr = min_isr.min(described.replicas.len());
+            // A leader leaves out the replicas that a reassignment adds, unless a replica outside the ISR is eligible.
+            let has_eligible = described.eligible_leader_replicas.as_ref().is_some_and(|ids| !ids.is_empty());
+            let uncounted = reassignment.as_ref().filter(|_| !has_eligible).map_or(0, |moving| moving.adding.len());
+            let min_isr = min_isr.min(described.replicas.len().saturating_sub(uncounted).max(1));
             let leader = described.leader;
             let replicas = described.replicas;
             let isr = described.isr;

@@ -214,7 +214,7 @@ impl Leader {
         }
 
         // A closed connection is only a hint, so it never takes the ISR below `min.insync.replicas`.
-        let can_spare_one = self.view.in_sync.len() > self.required_in_sync();
+        let can_spare_one = self.view.in_sync.len() > self.controller_min_in_sync();
         // Earlier leaders may have committed any record before this epoch's start, so a new member needs those too.
         let committed = self.high_watermark().max(self.start());
         self.followers.iter().find_map(|follower| match (follower.is_in_isr, follower.standing) {
@@ -271,6 +271,17 @@ mod tests {
         leader.check_lag(MAX_LAG, at(31));
         assert_eq!(accept(&mut leader), None);
         assert!(leader.in_sync() == [1] && !leader.has_enough_in_sync());
+    }
+
+    #[test]
+    fn registration_corrects_the_uncounted_replicas_after_a_response() {
+        let mut leader = Leader::new(LeaderView { uncounted_replicas: 1, ..view(&[1, 2], 0) }, 10, 10, 3, at(0));
+        leader.fetched(&fetch(3, 10), at(1));
+        accept(&mut leader);
+        assert_eq!((leader.in_sync().len(), leader.required_in_sync()), (3, 2));
+
+        leader.update(view(&[1, 2, 3], 1), at(2));
+        assert_eq!(leader.required_in_sync(), 3);
     }
 
     #[test]

@@ -201,6 +201,11 @@ impl Leader {
         self.min_in_sync.min(self.view.replicas.len() - self.view.uncounted_replicas)
     }
 
+    /// The minimum as the controller applies it, which counts the replicas that a reassignment adds.
+    pub fn controller_min_in_sync(&self) -> usize {
+        self.min_in_sync.min(self.view.replicas.len())
+    }
+
     /// The followers in the ISR that have all records, had them within `timeout`, or have fetched within it.
     pub fn responsive_followers(&self, timeout: Duration, now: Duration) -> usize {
         let is_responsive = |follower: &&Follower| {
@@ -225,8 +230,18 @@ impl Leader {
     /// Applies a registration of the same leader epoch. Returns the high watermark if it moved.
     pub fn update(&mut self, view: LeaderView, now: Duration) -> Option<Offset> {
         // An AlterPartition response can be ahead of the metadata log.
-        if view.partition_epoch <= self.view.partition_epoch {
+        if view.partition_epoch < self.view.partition_epoch {
             return None;
+        }
+        // Such a response does not say whether it has ended a reassignment, or left a replica eligible.
+        if view.partition_epoch == self.view.partition_epoch {
+            let is_corrected =
+                view.uncounted_replicas != self.view.uncounted_replicas && view.replicas == self.view.replicas;
+            if !is_corrected {
+                return None;
+            }
+            self.view.uncounted_replicas = view.uncounted_replicas;
+            return self.reconsider();
         }
 
         self.followers.retain(|follower| view.replicas.contains(&follower.node));

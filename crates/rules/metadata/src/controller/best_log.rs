@@ -587,9 +587,11 @@ impl<'c> Comparison<'c> {
     /// Could electing `best` lose committed records although all replicas have reported?
     fn needs_operator(&self, best: &Known<'_>) -> bool {
         let replaced = || self.known.iter().filter(|replica| replica.lacks_directory);
+        // The leader has committed without the replicas that a reassignment adds.
+        let partition = self.candidates.partition;
+        let copies = self.min_in_sync.min(partition.replicas.len().saturating_sub(partition.adding_replicas.len()));
         // After a power failure, the last leader's old disk may have flushed what the other holders have lost.
-        let lacks_newest_copies =
-            replaced().count() >= self.min_in_sync && replaced().any(|replica| replica.is_last_leader);
+        let lacks_newest_copies = replaced().count() >= copies && replaced().any(|replica| replica.is_last_leader);
         let lacks_all_copies = self.lacks_all_holders() || lacks_newest_copies;
 
         // A dispute about the last epoch of `best` ends if the last leader has that epoch too, or a replica has seen a

@@ -146,7 +146,7 @@ impl Partition {
 /// for another member to do better.
 /// Returns true if the controller has no such reason.
 fn has_enough_followers(leader: &Leader, timeout: Duration, now: Duration) -> bool {
-    let required = leader.required_in_sync().max(2);
+    let required = leader.controller_min_in_sync().max(2);
     // The leader itself is the additional member.
     leader.in_sync().len() < required || leader.responsive_followers(timeout, now) + 1 >= required
 }
