@@ -111,14 +111,13 @@ impl Sample {
         selected: &Ranges,
         decoder: Option<&Decoder>,
     ) -> Result<Sample> {
-        let from_end = true;
-        let from_start = false;
+        let is_newest = true;
         let mut records = Vec::new();
         let mut has_newest = true;
         // Compaction and aborted transactions can leave long ranges without records, so the range grows until it has
         // one.
         for count in [RECORDS, RECORDS * 100, i64::MAX] {
-            has_newest = read(session, topic, &ends(&topic.ranges, count, from_end), &mut records)?;
+            has_newest = read(session, topic, &ends(&topic.ranges, count, is_newest), &mut records)?;
             if records.iter().any(|record| record.value.is_some()) {
                 break;
             }
@@ -126,9 +125,10 @@ impl Sample {
         // Large records reach the limit before the newest ones, which have the newest schema. Then shorter ranges
         // follow, down to the last two offsets of each partition.
         for count in [RECORDS / 8, 0] {
-            has_newest = has_newest || read(session, topic, &ends(&topic.ranges, count, from_end), &mut records)?;
+            has_newest = has_newest || read(session, topic, &ends(&topic.ranges, count, is_newest), &mut records)?;
         }
-        read(session, topic, &ends(selected, RECORDS, from_start), &mut records)?;
+        let is_newest = false;
+        read(session, topic, &ends(selected, RECORDS, is_newest), &mut records)?;
 
         let mut decoding = Decoding::new(session, &topic.name, decoder.cloned());
         // The masks hide what the caller must not see.

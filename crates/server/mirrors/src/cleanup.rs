@@ -162,8 +162,8 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
         let due = replicas
             .filter(|replica| replica.log().options().compact && replica.compactable_end() < replica.high_watermark());
         for partition in due {
-            // The cleaner's run on a local log ends at a segment boundary, so releasing more would gain nothing. A
-            // tiered log has no local runs, which `None` shows. After an error, nothing further is released.
+            // The cleaner's run on a local log ends at a segment boundary, so releasing more would gain nothing. `None`
+            // means that the local cleaner has nothing to work on. After an error, nothing further is released.
             let released = partition.compactable_end();
             let committed = partition.high_watermark();
             let end = match tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms())) {

@@ -261,8 +261,6 @@ impl Mirrors {
             // time is recorded for the clients that must notice a possible loss of records.
             if !is_planned {
                 entries.push(entry(key::CLEANUP_SUSPENDED, true));
-            }
-            if !is_planned {
                 entries.push(entry(metadata::state::lineage::FAILED_OVER_MS, self.now_ms()));
             }
             entries.extend([

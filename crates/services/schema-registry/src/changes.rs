@@ -131,7 +131,6 @@ fn fields(config: Option<&Config>) -> Map<String, Value> {
     }
 }
 
-/// A string without its quotes, or the JSON of any other value.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -150,7 +150,7 @@ impl Cluster {
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
             Phase::RotatePasswords => Box::pin(self.rotate_passwords(plan, observer)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
-            // The claims of the users that have just got or lost this credential record that.
+            // This records the credential in the claims of the users that have just got or lost it.
             Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
             // This writes the claims again that have an earlier version's hash of secrets.
             Phase::RemoveFingerprints => self.remove_fingerprints(plan.owner.as_deref(), observer),

@@ -120,7 +120,7 @@ impl Model {
                 let parts: Vec<Types> = parts.iter().map(|part| self.property_types(*part, name)).collect();
                 // An alternative that is silent about the property would hide the type that another one gives it.
                 let is_declared = parts.iter().any(|part| ![Types::ALL, Types::NONE].contains(part));
-                // So if any part restricts the property, the parts that allow everything are left out.
+                // So if any part allows some types but not all, the parts that allow everything are left out.
                 Types::combined(*combinator, parts.into_iter().filter(|part| !is_declared || *part != Types::ALL))
             }
             // A shape that accepts objects without describing them allows any property. Other shapes allow none.

@@ -48,7 +48,7 @@ impl DecisionContext<'_> {
         let result = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
-            // A group without members has no in-memory state, so it knows no member id.
+            // A group without members or pending members has no in-memory state, so it knows no member id.
             match self.live_group(&command.group_id) {
                 Some(mut group) => group.heartbeat(ticket, &command),
                 None => Err(ErrorCode::UnknownMemberId),

@@ -196,8 +196,8 @@ fn last_fetch_ms(uses: &TopicUse) -> Option<TimestampMs> {
     };
     // At its limits, the usage tracker has a fetch without its client. So the topic's last fetch counts if it is later
     // than every mirror's, and otherwise the last fetch of a known client that is no mirror.
-    let of_mirrors = true;
-    if uses.last.read_ms > latest(of_mirrors) { uses.last.read_ms } else { latest(!of_mirrors) }
+    let by_mirrors = latest(true);
+    if uses.last.read_ms > by_mirrors { uses.last.read_ms } else { latest(false) }
 }
 
 #[cfg(test)]

@@ -98,7 +98,6 @@ impl Call {
         let prefix = self.query.get("subjectPrefix").unwrap_or(if is_default { ALL_CONTEXTS } else { "" });
         let qualified = subject::qualify(&self.path.context, prefix);
         let matches = |name: &&str| match prefix.strip_prefix(ALL_CONTEXTS) {
-            // After `:*:`, the rest is compared with the name within each context.
             Some(rest) => subject::split(name).1.starts_with(rest),
             None => name.starts_with(&qualified) && context_of(name) == context_of(&qualified),
         };

@@ -74,7 +74,6 @@ impl Unmatched {
         if limit <= *released {
             return Ok(());
         }
-        // The scan covers the time from the previous limit to this one.
         let mut cursor = ByteStore::keys(&std::mem::replace(released, limit).to_be_bytes(), Some(&limit.to_be_bytes()));
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
             // A key has 8 bytes of timestamp, the side at index 8, and the record's key from index 9.
