@@ -229,7 +229,9 @@ impl Mirrors {
     pub(super) fn topic_of_departed_consumer(&self, id: &Str, topics: &[Str]) -> Option<Str> {
         let group = self.local_group(id).filter(|group| !group.has_members)?;
         for ((topic, _), own) in group.offsets {
-            if topics.binary_search(&topic).is_ok() && is_from_client(&own, self.rewound_ms(&topic)) {
+            let has_consumed = topics.binary_search(&topic).is_ok() && is_from_client(&own, self.rewound_ms(&topic));
+            // A group that the source does not have has no other offsets to continue at.
+            if has_consumed && super::deleted_groups::mirror_of_group(&self.image(), id, Some(&topic)).is_some() {
                 return Some(topic);
             }
         }
