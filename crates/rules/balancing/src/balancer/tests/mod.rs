@@ -594,6 +594,7 @@ fn dead_target_stalls_no_other_move() {
 fn move_that_waits_for_a_replica_that_stays_names_its_broker() {
     let mut model = settled(9, 0, 3);
     model.bytes_per_tick = 1;
+    model.settings.draining = vec![1];
     model.reassign(0, &[4, 2, 3], Some(Reason::Drain));
     model.set_running(2, false);
     model.run_for(MINUTE);

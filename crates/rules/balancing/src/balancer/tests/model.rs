@@ -92,7 +92,9 @@ pub(super) struct Model {
     moved_at: BTreeMap<usize, Duration>,
     /// Since when each replica has been outside the ISR, or in a failed directory.
     absent_since: BTreeMap<(usize, NodeId), Duration>,
-    /// The brokers that have gone down again before a replica had caught up.
+    /// When each broker last returned, and its outages without a broker timeout of uptime between them.
+    outages: BTreeMap<NodeId, (Duration, u32)>,
+    /// The brokers that have gone down again before a replica had caught up, or three times in a row.
     relapsed: BTreeSet<NodeId>,
     pub(super) started: Vec<Move>,
     pub(super) cancelled: Vec<&'static str>,
@@ -122,6 +124,7 @@ impl Model {
             calm_since: None,
             moved_at: BTreeMap::new(),
             absent_since: BTreeMap::new(),
+            outages: BTreeMap::new(),
             relapsed: BTreeSet::new(),
             started: Vec::new(),
             cancelled: Vec::new(),
@@ -165,6 +168,15 @@ impl Model {
         let is_stopping = !is_running && self.machines[&id].state.is_active;
         if is_stopping && self.absent_since.keys().any(|(_, absent)| *absent == id) {
             self.relapsed.insert(id);
+        }
+        let (returned_at, outages) = self.outages.entry(id).or_default();
+        if is_stopping {
+            *outages = if self.now > *returned_at + self.settings.broker_timeout { 1 } else { *outages + 1 };
+            if *outages >= 3 {
+                self.relapsed.insert(id);
+            }
+        } else if is_running && !self.machines[&id].state.is_active {
+            *returned_at = self.now;
         }
 
         let now = self.now;
