@@ -162,7 +162,7 @@ pub const ROWS: &[&[Row]] = &[
 const LZ4: Application = Application { batching: ("lz4", 50), ..keyed(6, 15_000) };
 const PRODUCERS_50: Application = Application { producers: 50, ..keyed(6, 250) };
 const KEYED_300_JAVA: Application = Application { client: Client::Java, batching: ("none", 20), ..keyed(300, 5_000) };
-// Two shapes of the OpenMessaging Benchmark. Their rates are the highest round ones that Kafka sustains on two cores.
+// Two shapes of the OpenMessaging Benchmark. Their fixed rates are estimates of what Kafka sustains on two cores.
 const OMB_16: Application = Application { client: Client::Java, batching: ("none", 1), ..keyed(16, 20_000) };
 const OMB_100: Application = Application { producers: 4, partitions: 100, rate: 5_000, ..OMB_16 };
 const BESIDE_BACKLOG: Application = Application { scenario: Scenario::ColdBacklog, ..keyed(6, 500) };

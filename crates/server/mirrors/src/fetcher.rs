@@ -135,7 +135,7 @@ impl Fetcher {
 
         loop {
             let now = self.now();
-            // Comparing the last batches again detects a topic that was created anew under its name.
+            // Comparing the last batches again detects a topic that was created again under its name.
             if version < TOPIC_IDS_SINCE && now - responded_at > MAX_UNVERIFIED_PAUSE {
                 self.reset_all();
             }

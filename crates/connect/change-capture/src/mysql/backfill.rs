@@ -482,7 +482,7 @@ impl Reader {
         let mut cells = Vec::new();
         let is_custom_query = false;
 
-        // At the start, or if the key's order has changed, the table begins anew. Its largest key bounds the read,
+        // At the start, or if the key's order has changed, the table starts again. Its largest key bounds the read,
         // because later rows arrive as changes.
         if progress.order != order.signature() {
             let columns = self.key.iter().map(|index| table.definition.columns[*index].name.clone()).collect();

@@ -142,7 +142,7 @@ impl Printer<'_> {
             return self.item(&field.kind, value, message.depth);
         }
         self.out.push(b'[');
-        // `items` unpacks a packed list. Each item is passed on as a value with one occurrence.
+        // `items` decodes a packed list. Each item is passed on as a value with one occurrence.
         for (index, item) in items(&field.kind, value)?.chunks(1).enumerate() {
             if index > 0 {
                 self.out.push(b',');

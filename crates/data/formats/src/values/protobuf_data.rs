@@ -234,7 +234,7 @@ impl Input<'_> {
         let kind = field.kind();
         let value = message.get(field.number());
         match &schema.kind {
-            // `items` unpacks a packed list. Each item is passed on as a value with one occurrence.
+            // `items` decodes a packed list. Each item is passed on as a value with one occurrence.
             Type::Array(item) => items(&kind, value)?
                 .chunks(1)
                 .map(|element| self.item(&kind, element, item))

@@ -51,7 +51,7 @@ impl Judge {
     pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
         let was_confirmed = self.problems.values().any(|(problem, _)| problem.stage == Stage::Confirmed);
         // An established problem stays as recovering until `hold` has passed. The loop below confirms it again if its
-        // symptom has lasted long enough, and adds the suspicions anew.
+        // symptom has lasted long enough, and adds the suspicions again.
         self.problems.retain(|(cause, path), (problem, confirmed_at)| {
             let is_present = symptoms.iter().any(|symptom| symptom.cause == *cause && symptom.path == *path);
             let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
