@@ -1,4 +1,5 @@
-//! Sends one query to all brokers.
+//! Sends one query to all brokers. An `ActivityQuery` selects sections of a report, such as lags or the *load*, which
+//! is a broker's traffic and disk use.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,11 +9,11 @@ use types::{ErrorCode, NodeId, TimestampMs};
 use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
 
-/// A broker that hangs delays a command by no more than this.
+/// A broker that hangs delays a command by no more than this. `Admin::within` applies it to a client's calls.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client's own principal, as a broker derives it from a password, a token or a certificate. Apache Kafka does not
-/// report it.
+/// The client's own principal, as a broker derives it from a password, a token or a certificate. `None` if no broker
+/// reports it, as with Apache Kafka.
 pub async fn principal(admin: &Admin) -> Option<String> {
     let admin = admin.within(TIMEOUT);
     let include_fenced = false;
@@ -117,6 +118,7 @@ pub(crate) async fn ask(
                 }
                 "runs an earlier version of Vltava".to_owned()
             }
+            // DescribeActivity is Vltava's own API, so the call fails with UNSUPPORTED_VERSION for Apache Kafka.
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => "runs Apache Kafka".to_owned(),
             Err(error) => format!("did not respond ({error})"),
         };

@@ -27,6 +27,7 @@ pub struct Clients {
 /// Lists every client, with its connections to all brokers added up.
 pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
+    // A report without the list comes from a broker whose version does not know this query.
     let mut reports = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await?;
 
     // Two kinds of clients are missing without an error: those that ACLs hide, and those of stopped brokers. Both calls
@@ -55,6 +56,7 @@ pub fn combine(reports: &mut Reports) -> Clients {
 
     let mut all: Vec<Client> = by_identity.into_values().collect();
     all.shared_sort_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
+    // The notes name each broker that gave no report, with the reason and this consequence.
     Clients { now_ms: reports.now_ms, all, notes: reports.notes("its clients are unknown") }
 }
 
@@ -117,9 +119,12 @@ fn is_old(api: Api, version: i16) -> bool {
 /// The APIs that a client has used: the old ones first, and then those furthest behind.
 pub fn oldest_versions(client: &Client) -> Vec<Version> {
     let mut versions = Vec::new();
+    // The brokers record the oldest version in which the client has used each API key. Unknown keys are skipped.
     for (&key, &version) in &client.oldest_versions {
-        // Clients try old versions of this one on purpose, before they know what the broker supports.
+        // Clients try old versions of ApiVersions on purpose, before they know what the broker supports.
         let Some(api) = Api::from_code(key).filter(|api| *api != Api::ApiVersions) else { continue };
+        // `versions` is the range that Kafka 4 supports. `stable_versions` omits a newest version that is still
+        // unstable.
         let is_removed = version < *api.versions().start();
         versions.push(Version {
             api: api.name(),
@@ -129,6 +134,7 @@ pub fn oldest_versions(client: &Client) -> Vec<Version> {
             is_removed,
         });
     }
+    // `shared_sort_by` sorts as `sort_by` does, but all types share its machine code.
     versions.shared_sort_by(|a, b| b.age().cmp(&a.age()));
     versions
 }

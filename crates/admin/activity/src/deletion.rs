@@ -10,7 +10,7 @@ use crate::topics::{self, Doubt, IN_USE_MS, TopicUsage, Use};
 
 /// The topic key with which the controller rejects a deletion.
 pub const PROTECTION_KEY: &str = "vltava.deletion.protection.enable";
-/// The clients that are named for one topic, and the dependents.
+/// The number of clients, and of dependents, that are named for one topic.
 const MAX_NAMED: usize = 10;
 
 /// The topics that are about to be deleted.
@@ -48,6 +48,7 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     let resources: Vec<ConfigResource> = names.iter().map(ConfigResource::topic).collect();
     let mut is_protected = BTreeMap::new();
     // A topic whose settings cannot be read counts as unprotected. It then gets a preview, and the controller decides.
+    // `unrecorded` keeps such a failure out of the failed reads that the command reports at its end.
     for (resource, entries) in admin.unrecorded().describe_configs(resources, DescribeConfigs::default()).await {
         if entries.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
             continue;
@@ -62,12 +63,17 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     // The preview is shown before the deletion is confirmed. So it collects its own failed reads and lists them among
     // its notes, instead of leaving them to the end of the command.
     let unknowns = Unknowns::default();
+    // `before_loss` collects the usage of the topics, and turns its own failures into notes. `add_unknowns` adds the
+    // failed reads that these notes do not mention yet.
     let mut usage = topics::before_loss(&admin.recording(&unknowns), &names).await;
     crate::add_unknowns(&mut usage.notes, &unknowns);
 
     let mut preview = Preview { topics: BTreeMap::new(), notes: usage.notes };
     for (name, is_protected) in is_protected {
         let topic = usage.topics.remove(&name).unwrap_or_default();
+        // A topic is in use if a client has written or read it within `IN_USE_MS`, or if it has a dependent. The use is
+        // unknown if neither is found, but the brokers or the caller cannot see everything. `Use::New` is an unused
+        // topic that was created within that time.
         let used = topic.use_since(usage.now_ms - IN_USE_MS);
         let is_in_use = used == Use::Used;
         let is_uncertain = matches!(used, Use::Unknown(_));
@@ -75,8 +81,9 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
         let mut users = [client_lines(&topic, usage.now_ms), limited(topic.dependent_lines(), "dependents")].concat();
         // If the use is unknown, a last line says why.
         match used {
+            // The brokers' record of uses does not go back that far. `history_limit` gives the cause, such as a crash.
             Use::Unknown(Doubt::ShortHistory) => users.push(topic.history_limit(usage.now_ms)),
-            // The lines of the dependents have that reason.
+            // `dependent_lines` already shows a dependent that the caller may not describe.
             Use::Unknown(Doubt::HiddenDependent) | Use::Used | Use::Unused | Use::New => {}
             Use::Unknown(doubt) => users.push(doubt.text().to_owned()),
         }

@@ -16,8 +16,8 @@ pub struct Denial {
     pub operations: Vec<AclOperation>,
 }
 
-/// What follows a topic's name in the errors of a producer, a consumer and a query. `true` if a partition's number is
-/// between the two.
+/// The text that follows a topic's name in the errors of a producer, a consumer and a query, with the operation that
+/// was denied. The flag is true if the name can have a partition's number as a suffix.
 const TOPIC_ERRORS: [(&str, bool, AclOperation); 5] = [
     (" cannot be written to: TOPIC_AUTHORIZATION_FAILED", false, AclOperation::Write),
     (" rejected the batch: TOPIC_AUTHORIZATION_FAILED", true, AclOperation::Write),
@@ -36,6 +36,7 @@ impl Denial {
     /// The denial that a producer's or a consumer's error reports. It reads the text, because an aborted transaction
     /// and a connector pass on nothing else.
     pub fn in_error(error: &str) -> Option<Denial> {
+        // Joining a group and committing its offsets both need Read on the group.
         if let Some((before, _)) = error.split_once(" returned an error: GROUP_AUTHORIZATION_FAILED") {
             let (_, group) = before.split_once("the coordinator of group ")?;
             return Some(Denial::new(AclOperation::Read, AclResourceType::Group, group));
@@ -66,7 +67,8 @@ impl Denial {
         let principal = &before[before.rfind("User:")?..];
         let (operation, resource) = permission.split_once(" on ")?;
         let (kind, rest) = resource.split_once(" '")?;
-        // A group's name may contain a quote.
+        // A group's name may contain a quote. So the name ends at the first quote before a space, or else at the last
+        // one.
         let name = rest.split_once("' ").map(|(name, _)| name).or_else(|| Some(rest.rsplit_once('\'')?.0))?;
 
         let operation = AclOperation::ALL.into_iter().find(|known| known.name() == operation)?;

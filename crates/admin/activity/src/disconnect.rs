@@ -28,6 +28,8 @@ pub async fn user_with_new_password(
     credentials: &[Stored],
 ) -> Result<Disconnected, AdminError> {
     let mut request = DescribeActivityRequest::default();
+    // The query identifies the new credentials. A broker closes the connections only once the user has no others there,
+    // because a client with the old password could otherwise authenticate again.
     request.set_password_query(&passwords::query(name, password, credentials));
     close(admin, name, request).await
 }
@@ -47,6 +49,8 @@ async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) 
     }
 
     let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
+    // DescribeActivity is Vltava's own API, so Apache Kafka rejects it. With this field, it closes the principal's
+    // connections instead of describing them.
     request.set_disconnect(format!("User:{name}"));
 
     let cannot = "which cannot close them; remove the user's ACLs, or restart that broker";
@@ -56,8 +60,8 @@ async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) 
                 let closed = response.closed_connections();
                 let closed: Option<u64> = closed.and_then(|number| number.parse().ok());
                 result.closed += closed.unwrap_or(0);
-                // In the response to this request, `client_count` is the number of the user's connections that the
-                // broker has kept open.
+                // A broker that does not know the `disconnect` field ignores it, and reports no `closed` count.
+                // One that knows it spares the connections from other nodes, and counts them in `client_count`.
                 match (closed, response.client_count) {
                     (None, _) => format!("runs an earlier version of Vltava, {cannot}"),
                     (_, 0) => continue,

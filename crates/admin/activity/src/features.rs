@@ -11,7 +11,7 @@ use wire::DescribeActivityRequest;
 pub struct PrivateFeature {
     /// As in `metadata::private_features`.
     name: &'static str,
-    /// It continues "would ignore".
+    /// The rule in words, for the message "a node would ignore SUBJECT".
     subject: &'static str,
     remedy: &'static str,
 }
@@ -50,12 +50,14 @@ pub async fn require(admin: &Admin, feature: PrivateFeature) -> Result<(), Unsup
     let ignored_by = |nodes: &str| Unsupported(format!("{nodes} would ignore {subject}; {remedy}"));
     let unknown = |cause: &str| Unsupported(format!("cannot tell whether a node would ignore {subject}: {cause}"));
 
+    // Only running brokers can be queried. Their responses cover the stopped nodes too.
     let include_fenced = false;
     let cluster = admin.describe_cluster(include_fenced).await.map_err(|error| unknown(&error.to_string()))?;
+    // DescribeActivity is an API that only Vltava has, so Apache Kafka fails it with UNSUPPORTED_VERSION.
     let mut request = DescribeActivityRequest::default();
     request.set_required_feature(name);
 
-    // Each broker has all registrations, so the first response decides.
+    // Each broker has all registrations, so the first response decides. The short timeout moves on from one that hangs.
     let admin = admin.within(crate::brokers::TIMEOUT.min(admin.timeout()));
     let mut cause = "no broker is running".to_owned();
     for id in cluster.nodes.iter().map(|broker| broker.node.id) {

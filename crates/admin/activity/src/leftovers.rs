@@ -61,8 +61,10 @@ impl Leftovers {
     /// tokens that the caller may not describe, so the brokers count them too.
     async fn add_tokens(&mut self, admin: &Admin, principal: &str) {
         let query = ActivityQuery { tokens_of: Some(principal.to_owned()), ..ActivityQuery::default() };
+        // The closure recognizes the report of a broker that has answered this query. A failure only leaves the count
+        // unknown, which gets a note below.
         let reports = crate::ask_all(admin, &query, |report| report.tokens.is_some()).await.unwrap_or_default();
-        // It is `None` if no broker counts tokens for this caller.
+        // The count is `None` if no broker counts tokens for this caller.
         let count = reports.of_brokers.values().filter_map(|report| report.tokens).max();
         if count == Some(0) {
             return;
@@ -84,7 +86,8 @@ impl Leftovers {
 /// Never fails. It finds what the caller may describe. The topics are those that the user has written, or that its ACLs
 /// name for more than reading. The groups are those that its ACLs name.
 pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
-    // Each kind that cannot be read gets a note of its own, so the client need not record its failures too.
+    // `admin` may collect its failed reads, for the command to report. `unrecorded` turns that off, because each kind
+    // that cannot be read gets a note here.
     let admin = &admin.unrecorded();
     let principal = format!("User:{name}");
     let filter = AclFilter { principal: Some(principal.clone()), ..AclFilter::default() };
@@ -100,7 +103,8 @@ pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     leftovers.add("topics", "topics", topics(admin, &principal, known_acls).await);
     leftovers.add("groups", "groups", groups(admin, known_acls).await);
 
-    // A cluster that certainly has no groups needs no note about them.
+    // Without ACLs, nothing links the user to its groups or to the topics that it has not written. The note about that
+    // is left out if the cluster certainly has no groups.
     let has_no_groups = async || {
         let listed = admin.list_groups(&GroupFilter::default()).await;
         listed.is_ok_and(|listed| listed.found.is_empty() && listed.failed.is_empty())
@@ -125,6 +129,7 @@ fn is_named(acls: &[Acl], kind: AclResourceType, name: &str) -> bool {
 }
 
 async fn tokens(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, AdminError> {
+    // The response also has the tokens that the principal may only renew.
     let tokens = admin.describe_delegation_tokens([principal]).await?;
     Ok(tokens.into_iter().filter(|token| token.owner == principal).map(|token| token.id).collect())
 }
@@ -164,6 +169,7 @@ async fn topics(admin: &Admin, principal: &str, acls: &[Acl]) -> Result<BTreeSet
         ..ActivityQuery::default()
     };
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
+    // `combine` merges the reports of all brokers by topic.
     let mut used = crate::topics::combine(&mut reports).topics;
     used.retain(|_, topic| {
         topic.users.iter().any(|user| user.principal == principal && user.last.written_ms.is_some())

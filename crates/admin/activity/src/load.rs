@@ -34,14 +34,16 @@ pub struct Loads {
 }
 
 /// The query for each broker's load, with this many of its partitions.
+/// It lists the replicas that serve clients now. `for_plan` would list every replica that has had traffic.
 pub fn query(limit: usize) -> Option<LoadQuery> {
     Some(LoadQuery { limit, for_plan: false })
 }
 
-/// Takes the loads out of the reports.
+/// Moves the loads out of the brokers' reports, and lists the replicas of all brokers together, the busiest first.
 pub fn combine(reports: &mut Reports) -> Loads {
     let mut loads = Loads::default();
     for (&broker, report) in &mut reports.of_brokers {
+        // A report has a load only if the query requested one and the broker's version knows that query.
         let Some(mut load) = report.load.take() else { continue };
         for replica in std::mem::take(&mut load.replicas) {
             let topic = replica.topic;
@@ -50,6 +52,7 @@ pub fn combine(reports: &mut Reports) -> Loads {
         }
         loads.brokers.insert(broker, load);
     }
+    // `shared_sort_by` sorts as `sort_by` does, but all types share its machine code.
     loads.partitions.shared_sort_by(|a, b| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
     loads
 }
@@ -57,6 +60,7 @@ pub fn combine(reports: &mut Reports) -> Loads {
 /// Reads the loads of these brokers, with the `limit` busiest partitions.
 pub async fn read(admin: &Admin, brokers: &[NodeId], limit: usize) -> Loads {
     let query = ActivityQuery { load: query(limit), ..ActivityQuery::default() };
+    // The closure recognizes the report of a broker whose version knows the load query.
     let mut loads = combine(&mut crate::brokers::ask(admin, brokers, &query, |response| response.load.is_some()).await);
     loads.partitions.truncate(limit);
     loads

@@ -52,7 +52,7 @@ pub struct Claim {
     pub identity: String,
     /// The offset of the owner's first record for the object. Of several claims, the earliest counts.
     pub since: i64,
-    /// The name of the object's resource, if that is another one.
+    /// The name of the object's resource (its Kubernetes-style document), if that differs from the object's name.
     pub resource: Option<String>,
     /// What the owner has given to a user.
     pub credential: Option<Credential>,
@@ -84,9 +84,9 @@ const CREDENTIALS: [(Credential, &str); 3] = [
 /// What the first run of an object's new owner may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transfer {
-    /// It is checked like an adoption.
+    /// The run is checked like the adoption of an existing object, so it is rejected if it takes something away.
     Checked,
-    /// It may take something from the object.
+    /// The run may take something from the object, for example by removing an ACL or lowering the retention.
     Forced,
 }
 
@@ -232,9 +232,9 @@ pub struct Owners {
 }
 
 impl Owners {
-    /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable. A
-    /// recording client then gets a note.
-    /// Such a client collects what a command could not read, to show it with the result.
+    /// Reads the log to show owners. The result is empty for a caller that may not read it, and if it is unavailable.
+    /// The reason then goes to `admin.unknowns()`, in which a command may collect what it could not read, to show that
+    /// with its result.
     pub async fn visible(admin: &Admin) -> Owners {
         Owners::unless_denied(admin).await.unwrap_or_else(|sentence| {
             admin.unknowns().note(sentence);
@@ -242,10 +242,10 @@ impl Owners {
         })
     }
 
-    /// The same, but a caller that may not read the log gets the note's sentence, to show it in its own way.
+    /// Like `visible`, but a caller that may not read the log gets the reason as an error, to show it in its own way.
     pub async fn unless_denied(admin: &Admin) -> Result<Owners, String> {
         let mut owners = Owners::default();
-        // The client records nothing here, because the sentence below reports a failure.
+        // `unrecorded` keeps the failed requests out of `unknowns`, because the sentence below reports them.
         let Err(error) = Box::pin(owners.refresh(&admin.unrecorded().within(LOOKUP_TIMEOUT))).await else {
             return Ok(owners);
         };
@@ -341,7 +341,7 @@ impl Owners {
                 continue;
             }
 
-            // A response is empty if a quota throttles it, or if the bucket takes long to return the records.
+            // A response is empty if a quota throttles it, or if the object store takes long to return tiered records.
             let pause = throttle_time.max(EMPTY_FETCH_PAUSE);
             if progressed_at.elapsed() + pause > MAX_STALL {
                 let reason = "its leader returns no records; check the bucket and this user's consumer_byte_rate";

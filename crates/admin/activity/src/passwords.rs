@@ -89,6 +89,7 @@ pub async fn wait_for(
 
 /// Checks that the user can rotate to this password, and returns the credentials for [`rotate`]. Changes nothing.
 pub async fn check(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, PasswordError> {
+    // This fails unless the cluster has the feature that keeps an old password valid.
     features::require(admin, OLD_PASSWORDS).await.map_err(PasswordError::Unsupported)?;
     let credentials = compare(admin, user, password).await?;
     if credentials.is_empty() {
@@ -111,8 +112,10 @@ pub async fn rotate(
     credentials: &[Stored],
     keep_old: Duration,
 ) -> Result<Option<TimestampMs>, PasswordError> {
-    // A request may change only one credential of a user.
+    // A request may change only one credential of a user. Repeating it for a rotated credential changes nothing.
     for stored in credentials {
+        // The salt and the iteration count stay, because a broker sends them before it knows which of the two passwords
+        // a client has.
         let rotation = ScramRotation {
             mechanism: stored.mechanism,
             password: password.into(),
@@ -156,6 +159,7 @@ async fn read(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, 
     let include_fenced = false;
     let cluster = admin.describe_cluster(include_fenced).await.map_err(PasswordError::Request)?;
     let brokers: Vec<NodeId> = cluster.nodes.iter().map(|broker| broker.node.id).collect();
+    // The shorter timeout limits how long a broker that hangs delays this attempt.
     let admin = admin.within(crate::brokers::TIMEOUT.min(admin.timeout()));
 
     // The first round only fetches the salts and iteration counts. The second compares the password, hashed with those.
@@ -189,14 +193,18 @@ pub(crate) fn query(user: &str, password: &str, salts: &[Stored]) -> PasswordQue
     query
 }
 
-/// The user's credentials, if all of these brokers report the same.
+/// Sends the query to these brokers, and returns the user's credentials if all of them report the same. Brokers that
+/// disagree or are unreachable give `TimedOut` at once, which makes `poll` try again until its deadline.
 async fn ask(admin: &Admin, brokers: &[NodeId], query: &PasswordQuery) -> Result<Vec<Stored>, PasswordError> {
+    // DescribeActivity is Vltava's own API. With a password query in it, a broker compares passwords with the stored
+    // credentials.
     let mut request = DescribeActivityRequest::default();
     request.set_password_query(query);
 
     let mut agreed: Option<(NodeId, Vec<Stored>)> = None;
     for (id, response) in admin.describe_activity(brokers, &request).await {
         let report = match response {
+            // A broker that supports the API but not the query responds without a report.
             Ok(response) => response.password_report().map_err(|_| PasswordError::CannotCompare(id))?,
             Err(error) => return Err(failure(id, error)),
         };

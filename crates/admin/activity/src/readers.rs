@@ -57,6 +57,7 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
 
     let wanted: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
     for group in groups {
+        // Only the share groups have no entry in `committed`.
         let offsets = match committed.remove(&group.group_id) {
             Some(offsets) => offsets,
             None => start_offsets(admin, &group.group_id).await,
@@ -64,7 +65,8 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
         let offsets = offsets.inspect_err(|error| readers.miss(error)).unwrap_or_default();
 
         let assigned = group.members.iter().flat_map(|member| &member.assignment);
-        // During a rebalance no member may have partitions. The members then count for all of the group's topics.
+        // During a rebalance, all assignments may be empty. The members then count as readers of every topic in which
+        // the group has offsets.
         let assigned_topics: BTreeSet<&str> = assigned.clone().map(|key| &*key.topic).collect();
         for key in offsets.keys().chain(assigned).filter(|key| wanted.contains(&*key.topic)) {
             let of_topic = readers.of_topics.entry(key.topic.to_string()).or_default();
@@ -77,8 +79,8 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
     readers
 }
 
-/// Lets the coordinators select the groups. `None` if one of them cannot.
-/// It is also `None` for too many topics. The caller then lists all groups.
+/// Lets the coordinators select the groups, through Vltava's own API DescribeActivity. `None` if one of them cannot,
+/// as with Apache Kafka, or if there are too many topics. The caller then lists all groups.
 async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
     if topics.len() > MAX_SEARCHED_TOPICS {
         return None;
@@ -116,6 +118,7 @@ async fn list_all(admin: &Admin, readers: &mut Readers) -> BTreeSet<String> {
     }
 }
 
+/// A share group's start offsets. A partition with an error or without a start offset is left out.
 async fn start_offsets(admin: &Admin, share_group: &str) -> Result<BTreeMap<TopicPartition, Offset>, AdminError> {
     let listed = admin.list_share_group_offsets(share_group).await?;
     Ok(listed.into_iter().filter_map(|(key, offset)| Some((key, offset.ok()?.start_offset?))).collect())

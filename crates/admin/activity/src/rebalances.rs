@@ -17,7 +17,8 @@ use crate::clients;
 /// A group that keeps rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repeats {
-    /// How often it has rebalanced, apart from joins.
+    /// How often it has rebalanced. A rebalance for a member that joins does not count, and rebalances within two
+    /// seconds count once.
     pub times: u64,
     /// The time since the first of these rebalances.
     pub within_ms: i64,
@@ -33,6 +34,7 @@ impl Repeats {
     /// The report in a group that was requested with its rebalances.
     /// `None` unless the group keeps rebalancing.
     pub fn of(group: &Group) -> Option<Repeats> {
+        // The newest rebalance is first, and its details have the coordinator's report.
         let details = details(group.rebalances.first()?)?;
         let report = &details["repeats"];
         let repeats = Repeats {
@@ -86,6 +88,7 @@ pub async fn repeating(admin: &Admin, groups: &[&GroupDescription]) -> BTreeMap<
             ..DescribeActivityRequest::default()
         };
         let responses = admin.describe_activity(&[coordinator], &request).await;
+        // A coordinator that has failed contributes no groups. The admin client records that failure.
         let groups = responses.values().flatten().flat_map(|response| &response.groups);
         found.extend(groups.filter_map(|group| Some((group.group_id.to_string(), Repeats::of(group)?))));
     }
@@ -93,18 +96,21 @@ pub async fn repeating(admin: &Admin, groups: &[&GroupDescription]) -> BTreeMap<
     found
 }
 
-/// Replaces the likely cause if a broker rejects the requests of one of the group's clients. Such a client leaves or
-/// times out again and again, which looks like restarts or slow polling to its coordinator.
+/// Replaces the likely cause if a broker rejects the requests of one of the group's clients. The broker closes the
+/// connection after a request of an unsupported version or a malformed one. Such a client leaves or times out again and
+/// again, which looks like restarts or slow polling to its coordinator.
 pub async fn attribute_to_rejections(admin: &Admin, groups: Vec<&mut Repeats>) {
     if groups.is_empty() {
         return;
     }
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
-    // The admin client records a failed read among its unknowns, which the caller prints.
+    // `ask_all` queries all active brokers. The closure tells it whether a broker's version can list clients. After a
+    // failure, the coordinator's causes stay. The admin client records the failed read, and the command prints that.
     let Ok(mut reports) = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await else { return };
 
     // For each client id and host with rejected requests, this describes the latest rejection.
     let mut explanations = BTreeMap::new();
+    // `combine` merges each client's entries from all brokers.
     for client in clients::combine(&mut reports).all {
         let Some(latest) = client.rejected.iter().max_by_key(|request| request.at_ms) else { continue };
         let explanation = format!("{}: {}", clients::name(&client), latest.text());

@@ -91,6 +91,7 @@ impl Reporter {
             // The instance announces its end only after all reports are accepted. Otherwise its heartbeats time out,
             // and the brokers mark a gap for the lost changes.
             if self.shared.send_all().await {
+                // A broker only forgets an instance that leaves, so the sequence number does not matter.
                 let last = Heartbeat { instance: self.shared.instance, sequence: 0, is_leaving: true };
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.shared.send_heartbeat(last)).await;
             }
@@ -147,7 +148,7 @@ impl Drop for Pending<'_> {
 
 /// Reports one of the caller's own logins or reads, which needs no permission. It retries for up to an hour.
 pub async fn report_access(admin: &Admin, change: Change) -> Result<(), AdminError> {
-    // With an id, readers skip the entry of an attempt whose response was lost.
+    // With an id, readers of the history skip the duplicate that a retry after a lost response causes.
     let id = format!("{:016x}", u64::from_be_bytes(runtime::random_bytes()));
     let json = serde_json::to_vec(&[Change { id, ..change }]).unwrap_or_default();
     let admin = admin.within(REQUEST_TIMEOUT);
@@ -189,6 +190,7 @@ impl Shared {
     async fn send_heartbeat(&self, heartbeat: Heartbeat) {
         let query = ActivityQuery { heartbeat: Some(heartbeat), ..ActivityQuery::default() };
         if let Ok(admin) = self.admin() {
+            // The closure accepts any report as a response.
             let _ = crate::ask_all(admin, &query, |_| true).await;
         }
     }
@@ -219,22 +221,28 @@ impl Shared {
     }
 }
 
-/// Tries one broker after the other. It also succeeds if all run Apache Kafka, which has no history.
+/// Sends `json`, an array of changes, to one broker after the other until one accepts it. It also succeeds if all run
+/// Apache Kafka, which has no history.
 async fn send(admin: &Admin, json: Vec<u8>) -> Result<(), AdminError> {
+    // The changes travel in a field of DescribeActivity, Vltava's own API.
     let mut request = DescribeActivityRequest::default();
     request.set_changes_report(json);
     let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
 
+    // Fenced brokers are not tried.
     let include_fenced = false;
     let brokers = match admin.describe_cluster(include_fenced).await {
         Ok(cluster) if cluster.nodes.is_empty() => return Err(AdminError::Unanswered("report_changes")),
         Ok(cluster) => cluster.nodes,
+        // Vltava supports DescribeCluster, so this is Apache Kafka.
         Err(error) if is_unsupported(&error) => return Ok(()),
         Err(error) => return Err(error),
     };
-    // One broker's acceptance is enough, and a denial would be the same on all. Otherwise the last error counts.
+    // One broker's acceptance is enough, and a denial would be the same on all. Otherwise the result is the last error
+    // other than UNSUPPORTED_VERSION, which comes from Apache Kafka.
     let mut result = Ok(());
     for id in brokers.iter().map(|broker| broker.node.id) {
+        // The result has an entry for each requested broker, so `None` does not occur.
         match admin.describe_activity(&[id], &request).await.remove(&id) {
             Some(Ok(_)) => return Ok(()),
             Some(Err(error)) if is_denied(&error) => return Err(error),

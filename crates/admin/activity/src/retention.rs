@@ -22,7 +22,7 @@ const TIME: Key = ["retention.ms", "log.retention.ms", "604800000"];
 const SIZE: Key = ["retention.bytes", "log.retention.bytes", "-1"];
 const CLEANUP: Key = ["cleanup.policy", "log.cleanup.policy", "delete"];
 
-/// The result of a change.
+/// What a change of the retention settings would delete.
 #[derive(Debug, Default)]
 pub struct Preview {
     /// The topics that lose records, or may lose some, by name.
@@ -47,7 +47,7 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// A line about the topic, and one for each group. Clients have chosen the groups' ids.
+    /// A line about the topic, and one for each group. Clients choose the group ids, so the lines are untrusted text.
     pub fn lines(&self, size: fn(u64) -> String) -> Vec<String> {
         let bytes = self.bytes.map_or("of unknown size".to_owned(), |bytes| format!("{} per replica", size(bytes)));
         let mut lines = vec![format!("about {} of {} records will be deleted, {bytes}", self.records, self.of_records)];
@@ -177,6 +177,7 @@ async fn find_lowered(
 ) -> Result<(), AdminError> {
     let level = match resource.kind {
         ConfigResourceKind::Topic => ConfigSource::DynamicTopic,
+        // The empty name stands for the defaults of all brokers.
         ConfigResourceKind::Broker if resource.name.is_empty() => ConfigSource::DynamicDefaultBroker,
         ConfigResourceKind::Broker => ConfigSource::DynamicBroker,
         _ => return Ok(()),
@@ -196,6 +197,7 @@ async fn find_lowered(
     for (topic, entries) in admin.describe_configs(topics, options).await {
         let entries = match entries {
             Ok(entries) => entries,
+            // A topic that does not exist has no records to lose.
             Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => continue,
             Err(error) => {
                 result = Err(error);
@@ -302,7 +304,8 @@ impl Log {
     }
 }
 
-/// All partitions of the topics. One without a leader or a response is `None`.
+/// Reads the offsets and the mean record size of each partition of the `lowered` topics. A topic that cannot be
+/// described is left out. A partition is `None` if it has no leader, or if a required offset could not be listed.
 async fn read_logs(
     admin: &Admin,
     lowered: &BTreeMap<String, Lowered>,
@@ -323,6 +326,7 @@ async fn read_logs(
     // `None`.
     let list = |spec_of: &dyn Fn(&Lowered) -> Option<OffsetSpec>| {
         let specs = leaders.keys().filter_map(|key| Some((key.clone(), spec_of(lowered.get(&*key.topic)?)?)));
+        // With ReadUncommitted, the latest offset is the high watermark, so the records of open transactions count too.
         admin.list_offsets(Vec::from_iter(specs), IsolationLevel::ReadUncommitted)
     };
     let requests = [
@@ -341,13 +345,14 @@ async fn read_logs(
     let read = |key: &TopicPartition| {
         let start = starts.get(key)?.as_ref().ok()?.offset?;
         let end = ends.get(key)?.as_ref().ok()?.offset?.max(start);
-        // Without a record that young, all records expire. A topic without a time limit was not queried, and none
-        // expire.
+        // A lookup by time has no offset if every record is older than the new `retention.ms`, so all records expire.
+        // A topic without a time limit was not queried, and none of its records expire.
         let first_young = match young.get(key) {
             Some(listed) => listed.as_ref().ok()?.offset.unwrap_or(end),
             None => start,
         };
-        // The size covers only the leader's disk, so the mean is taken over the local records.
+        // The size covers only the leader's disk, so the mean is taken over the local records. It stays unknown if the
+        // disk has none.
         let local_start = local_starts.get(key).and_then(|start| start.as_ref().ok()?.offset).unwrap_or(start);
         let size = sizes.get(key).filter(|size| **size > 0 && local_start < end);
         Some(Log { start, end, first_young, record_bytes: size.map(|size| *size as f64 / (end - local_start) as f64) })

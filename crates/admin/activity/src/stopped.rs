@@ -6,8 +6,9 @@
 use types::NodeId;
 use vltava_client::Admin;
 
-/// The fenced brokers. Apache Kafka before 4.0 does not list them. A recording client records any other failure.
-/// That is a client which collects what a command could not read, to show it with the result.
+/// The fenced brokers. The list is empty for a client of `--bootstrap-controller`, for Apache Kafka before 4.0, which
+/// does not list them, and if the request fails. The client may record that failure in its `unknowns`, which collect
+/// what a command could not read, to show it with the result.
 async fn fenced(admin: &Admin) -> Vec<NodeId> {
     if admin.is_for_controllers() {
         return Vec::new();
@@ -25,11 +26,13 @@ pub async fn note(admin: &Admin, consequence: &str) {
 }
 
 /// Notes that a list may lack the `items` of a coordinator whose partition of the internal `topic` has no leader.
+/// `items` is a plural noun for the note, such as "groups" or "transactions".
 pub async fn note_coordinators(admin: &Admin, topic: &str, items: &str) {
     let stopped = fenced(admin).await;
     let Some(id) = stopped.first() else { return };
 
-    // Most callers may not describe an internal topic. The note then says "may".
+    // Most callers may not describe an internal topic, so `unrecorded` keeps a failure out of `unknowns`. The note then
+    // says only that the items may be missing.
     let described = admin.unrecorded().describe_topics([topic]).await.remove(topic);
     // No coordinator is missing if all partitions have leaders, or if the topic does not exist yet.
     let sentence = match described {

@@ -43,9 +43,10 @@ pub struct TopicUsage {
     pub last: LastUse,
     /// An earlier use may be missing, or the topic did not exist before.
     pub known_since_ms: TimestampMs,
-    /// Why, if the topic existed before.
+    /// Why no earlier use is known, if the topic existed before `known_since_ms`.
     pub cause: Cause,
-    /// After a crash: from when the brokers know all uses but those just before a crash.
+    /// Set only if a crash has moved `known_since_ms` forward: the time from which the brokers know all uses but those
+    /// just before a crash.
     pub observed_since_ms: Option<TimestampMs>,
     /// Whether the topic existed before `known_since_ms`.
     pub predates_history: bool,
@@ -247,7 +248,7 @@ pub async fn reported(admin: &Admin, topics: &[String]) -> Result<Usage, AdminEr
     read(admin, UsageQuery { topics: named, with_users: true, ..UsageQuery::default() }).await
 }
 
-/// The same for a verdict. Kafka's requests find the groups that the brokers have not reported.
+/// The same for a verdict. It also finds, with Kafka's own requests, the groups that the brokers have not reported.
 pub async fn with_users(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
     let mut usage = reported(admin, topics).await?;
     add_missing_groups(admin, topics, &mut usage).await;
@@ -272,6 +273,7 @@ async fn add_missing_groups(admin: &Admin, topics: &[String], usage: &mut Usage)
     if usage.has_dependents {
         return;
     }
+    // These are the groups with offsets or assigned partitions in the topics. A failed request only sets `note`.
     let readers = readers::of_topics(admin, topics).await;
     usage.notes.extend(readers.note);
     for (name, groups) in readers.of_topics {
@@ -307,6 +309,7 @@ pub async fn of_all(admin: &Admin) -> Result<Usage, AdminError> {
 async fn read(admin: &Admin, query: UsageQuery) -> Result<Usage, AdminError> {
     let query =
         ActivityQuery { usage: Some(UsageQuery { with_dependents: true, ..query }), ..ActivityQuery::default() };
+    // The closure recognizes a broker whose version knows the query. The others count as `silent`, without a report.
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     Ok(combine(&mut reports))
 }
@@ -314,6 +317,7 @@ async fn read(admin: &Admin, query: UsageQuery) -> Result<Usage, AdminError> {
 /// Takes the use of topics out of the reports.
 pub fn combine(reports: &mut Reports) -> Usage {
     let mut usage = Usage { now_ms: reports.now_ms, ..Usage::default() };
+    // Each note names brokers without a report and the reason, and ends with this consequence.
     usage.notes = reports.notes("its writers and readers are unknown");
 
     let mut parts: BTreeMap<NodeId, UsageReport> = BTreeMap::new();
@@ -330,10 +334,12 @@ pub fn combine(reports: &mut Reports) -> Usage {
     // `since` is the time from which the reports cover all uses, with the reason why they cover no earlier ones. With a
     // broker that has not reported, it is now, because the others may not have noticed its absence yet.
     let silent = reports.silent.keys().next().map(|id| (usage.now_ms, Cause::Absent(*id)));
+    // `known_since` returns `None` only if there is no report at all.
     let since = silent.or_else(|| known_since(&parts)).unwrap_or((usage.now_ms, Cause::Start));
     let crashes = Crashes::of(&parts);
-    // If the brokers' sums of leader epochs differ, a partition with dependents has moved between two reports, and
-    // neither broker may have searched it.
+    // Each broker finds dependents in the partitions that it leads of `__consumer_offsets` and of Kafka Connect's
+    // topics, and reports a sum of the leader epochs of all those partitions. If the sums differ, a leader has changed
+    // between two reports, and neither broker may have searched its partition.
     let views = BTreeSet::from_iter(parts.values().map(|part| part.leader_epochs));
     usage.has_dependents = is_complete && views.len() == 1 && parts.values().all(|part| part.has_dependents);
     let lacks_dependents = !usage.has_dependents;
@@ -352,7 +358,7 @@ pub fn combine(reports: &mut Reports) -> Usage {
     }
 
     for (name, topic) in &mut usage.topics {
-        // A crash may have lost the last uses of this topic before it, so complete knowledge starts only after the
+        // A broker that crashed may have lost the last uses of this topic, so `limit` moves `since` forward past such a
         // crash. At this point, `topic.known_since_ms` is still the time at which a broker first had the topic.
         let (since_ms, cause) = crashes.limit(name, since);
         let observed_since_ms = topic.known_since_ms.max(since.0);
@@ -361,6 +367,7 @@ pub fn combine(reports: &mut Reports) -> Usage {
         topic.predates_history = topic.known_since_ms <= since_ms;
         topic.known_since_ms = topic.known_since_ms.max(since_ms);
         order(&mut topic.dependents);
+        // `shared_sort_by` is a stable `sort_by` that generates less machine code.
         topic.users.shared_sort_by(|a, b| b.last.latest_ms().cmp(&a.last.latest_ms()));
     }
     usage

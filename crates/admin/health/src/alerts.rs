@@ -27,6 +27,7 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId], style: Style) -> Vec
 pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
     // The default subject is a filter that matches every condition.
     let mut request = crate::conditions::request(crate::fitness::request(request), &Subject::default());
+    // The alerts are a part of the status, so they need both flags.
     request.include_status = true;
     request.set_wants_log_alerts(true);
     request
@@ -34,8 +35,10 @@ pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
 
 /// The findings in the brokers' responses to a [`request`].
 pub fn findings<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> Vec<Finding> {
+    // A response without a listing of conditions falls back to its alerts.
     let listings =
         responses.map(|(id, response)| crate::conditions::listing(response).unwrap_or_else(|| converted(id, response)));
+    // `union` removes duplicates, because a service may have reported a condition to two brokers.
     crate::conditions::findings(crate::conditions::union(listings))
 }
 
@@ -51,22 +54,27 @@ fn converted(broker: NodeId, response: &DescribeActivityResponse) -> Listing {
 
 /// Adds a condition for each partition that the alert names, or a single one if the alert is not about partitions.
 fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
-    // `alert.count` covers all affected partitions, of which the alert names only some.
+    // `alert.count` covers all affected partitions, of which the alert names only some: the broker limits their number,
+    // and omits the topics that the caller may not describe. The listing has only a count of the rest.
     let unlisted_count = usize::try_from(alert.count).unwrap_or(0).saturating_sub(alert.partitions.len());
     if unlisted_count > 0 {
         listing.unlisted.push(Unlisted { name: alert.kind.to_string(), count: unlisted_count });
     }
     // The table has all kinds of conditions that this version knows. Other alerts are dropped.
     let Some(kind) = table::kind(&alert.kind) else { return };
+    // Only the alert about a failing object store has a cause. For the others, the table's default text is used.
     let cause = alert.cause().unwrap_or(kind.usual_cause);
     let mut general = kind.because(cause);
-    // A negative id names no node.
+    // `broker` has sent the alert. `alert.broker_id` is the node that the problem concerns, and is negative if there is
+    // none.
     general.subject.node = Some(alert.broker_id).filter(|id| *id >= 0);
     let named = alert
         .partitions
         .iter()
         .map(|partition| general.clone().partition(&partition.topic, partition.partition_index).path(&partition.path));
     let all = named.chain((alert.count == 0).then(|| general.clone()));
+    // An alert has no start time. `describe` makes the listing's entry, with `broker` as its reporter by name and by
+    // id.
     let unknown_since_ms = 0;
     listing
         .conditions

@@ -24,12 +24,16 @@ pub async fn watch(raiser: Raiser, reporter: String, is_covered: impl Fn(&Expiry
     loop {
         let now_seconds = clock.now_ms() / 1000;
         let mut certificates = tls::presented_certificates();
+        // `warning` is `Some` for a certificate that has expired or does so within 30 days.
         certificates.retain(|expiry| expiry.warning(now_seconds).is_some() && !is_covered(expiry));
-        // Two files with the same name share a condition. It is about the last one here, which expires first.
+        // A condition is identified by its kind and its key, here the file's name, and the last one raised wins. So of
+        // two files with the same name, the one that expires first must come last. `shared_sort_by_key` is a stable
+        // `sort_by_key` that generates less machine code.
         certificates.shared_sort_by_key(|expiry| Reverse(expiry.end));
 
         let mut found: Vec<Condition> =
             certificates.iter().filter_map(|expiry| expiring(expiry, &reporter, now_seconds)).collect();
+        // A file of revocation lists is stale if it cannot be reloaded, or has a list past its `nextUpdate`.
         for list in tls::stale_lists(now_seconds) {
             found.push(REVOCATION_LIST_STALE.because(list.cause).key(file_name(&list.location)));
         }
@@ -40,6 +44,7 @@ pub async fn watch(raiser: Raiser, reporter: String, is_covered: impl Fn(&Expiry
 }
 
 /// Logs the conditions of a process that has no node. With `cluster`, it also reports them to a broker.
+/// The `Owner` is the group or topic whose ACLs control who may report and see them.
 pub async fn watch_own_process(reporter: String, cluster: Option<(ClientConfig, Owner)>) {
     let conditions = Conditions::new(&reporter, Clock::system(), Random::system());
     // Without a node, nothing else covers any certificate.
@@ -57,7 +62,8 @@ pub async fn watch_own_process(reporter: String, cluster: Option<(ClientConfig, 
 /// The condition for a certificate that has expired or does so within 30 days. `now` is in seconds since 1970.
 fn expiring(expiry: &Expiry, reporter: &str, now: i64) -> Option<Condition> {
     let end = expiry.warning(now)?;
-    // A CA's certificate is described without the name of the process, so that all processes report one problem.
+    // `issuer` is set if a CA's certificate expires first. That one is described without the name of the process, so
+    // that all processes report one problem.
     let of_ca = expiry.issuer.as_ref().map(|name| format!("the certificate of the CA {name}"));
     let certificate = of_ca.unwrap_or_else(|| format!("a certificate of {reporter}"));
     let cause = format!(
@@ -65,6 +71,7 @@ fn expiring(expiry: &Expiry, reporter: &str, now: i64) -> Option<Condition> {
         expiry.subject()
     );
     let condition = CERTIFICATE_EXPIRING.because(cause).key(file_name(&expiry.location));
+    // `with` fills a placeholder in the condition's texts.
     Some(condition.with("certificate", certificate).with("end", end))
 }
 

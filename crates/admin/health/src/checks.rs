@@ -24,6 +24,7 @@ const FULL_DISK_PERCENT: u64 = 2;
 const FULL_DISK_BYTES: u64 = 1 << 30;
 
 /// Reads the whole cluster and runs all checks. Returns also what was read.
+/// `style` formats the errors and sizes in the findings, and shows the progress.
 pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snapshot), ReadError> {
     // `voters` is the finding `no-quorum` if the quorum does not respond. Listing reassignments needs an active
     // controller, so they are left out then.
@@ -32,12 +33,16 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let mut snapshot = Snapshot::read(admin, parts, style).await?;
 
     let alive = snapshot.alive();
-    // `cut_off` has the fenced brokers that still run, and do not know that they are fenced.
+    // `alerts` has the conditions that the running brokers raise. `cut_off` has the fenced brokers that still run, and
+    // do not know that they are fenced.
     let (mut alerts, cut_off) =
         tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
+    // This warns if tiered storage is in use and the brokers are configured with different object stores.
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
+    // Older brokers do not raise the problems of mirrors as conditions. This adds those that `alerts` lacks.
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
-    // The controller avoids these brokers as leaders, so the check of preferred leaders must not recommend them.
+    // This condition names a broker from which another one cannot fetch. The controller avoids such brokers as leaders,
+    // so the check of preferred leaders must not recommend them.
     let unreached = alerts.iter().filter(|alert| alert.check == LEADER_UNREACHABLE.name);
     snapshot.avoided = unreached.flat_map(|alert| alert.nodes.iter().copied()).collect();
 
@@ -46,13 +51,16 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
             snapshot.voters = Some(voters);
             quorum_findings(&snapshot)
         }
+        // If the finding can name the voters that are down, its remedy says to start them.
         Err(finding) => vec![voters::with_stopped_voters(admin, &snapshot, finding).await],
     };
 
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
+    // A check and a node's condition can report the same problem, which is then kept once.
     let mut all = crate::conditions::without_duplicates(all);
     // No election is possible without a quorum, so the advice to elect the preferred leaders is dropped.
     all.retain(|finding| snapshot.voters.is_some() || finding.check != "not-preferred-leader");
+    // The name of every check must be in the table that lists all kinds of findings.
     debug_assert!(
         all.iter().all(|finding| conditions::table::kind(finding.check).is_some()),
         "a check has no row: {all:?}"
@@ -60,10 +68,13 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
 
     for finding in &mut all {
         note_leaderships(&snapshot, finding);
+        // A broker in `cut_off` has been reported as down. This corrects that finding's cause, remedy and client
+        // impact.
         cut_off::explain(&cut_off, finding);
     }
 
     // An unfit node is the cause of the other findings, such as a voter that is behind, so its findings come first.
+    // `Cause` lists the reasons for being unfit. The sort is a stable `sort_by_key` that compiles to less code.
     all.shared_sort_by_key(|finding| !Cause::ALL.iter().any(|cause| cause.name() == finding.check));
     Ok((all, snapshot))
 }
@@ -91,8 +102,9 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
         return;
     };
     if !leads {
-        // A node that applies no metadata does not learn that its leaderships have moved.
-        // `stops_node` is true for the causes that stop all of its replicas, such as a hung disk.
+        // `stops_node` is true for the causes that stop all of its replicas, such as a hung disk. Such a node applies
+        // no metadata and does not learn that its leaderships have moved, so it affects the consumers that still fetch
+        // from it.
         finding.clients = if problem.cause.stops_node() { cut_off::STALE_LEADER } else { ClientImpact::Unaffected };
     } else if broker.directories.len() <= 1 {
         // With several log directories, the partitions that it leads may be on the others.
@@ -115,6 +127,7 @@ pub fn too_few_brokers(snapshot: &Snapshot, expected: usize) -> Option<Finding> 
 /// The findings that follow from the snapshot alone, the faults first.
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let checks = [no_redundancy, shared_racks, displaced_leaders, reassignments];
+    // `incompleteness` is the finding that ACLs hide some partitions from this principal.
     let warnings = checks.iter().filter_map(|check| check(snapshot)).chain(snapshot.incompleteness(Severity::Warning));
     faults(snapshot, style).into_iter().chain(blocked_by_full_followers(snapshot)).chain(warnings).collect()
 }
@@ -156,8 +169,8 @@ pub fn faults(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     found
 }
 
-/// The [`voter_findings`] of a snapshot. A node that is no broker has no other finding, so this one says how to replace
-/// it.
+/// The [`voter_findings`] of a snapshot. A controller-only node has no `broker-down` finding, so the remedy here says
+/// how to replace it.
 pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
     let Some(voters) = &snapshot.voters else { return Vec::new() };
     let mut findings = voter_findings(voters);
@@ -257,7 +270,7 @@ enum Damage {
     UnderReplicated,
 }
 
-/// The replicas outside the ISR. Those that a reassignment is still copying do not count.
+/// The replicas outside the ISR. `origin` leaves out those that a reassignment is adding.
 fn missing(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
     partition.origin().into_iter().filter(|id| !partition.isr.contains(id))
 }

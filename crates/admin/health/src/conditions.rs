@@ -19,7 +19,8 @@ use crate::finding::Finding;
 
 /// A broker that does not respond delays a description or a report for this long.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// These come first, because they cause the other conditions of the store, whose remedies would only hide them.
+/// The conditions that cause the other conditions of the object store. They come first, because the remedies of the
+/// others would only hide them.
 const STORE_CAUSES: [&str; 4] = ["store-wrong-url", "store-foreign", "store-taken", "store-lost"];
 
 /// Makes a request include the conditions whose subject has the fields of `filter`.
@@ -28,12 +29,13 @@ pub fn request(mut request: DescribeActivityRequest, filter: &Subject) -> Descri
     request
 }
 
-/// The conditions in a response. `None` if the broker knows none.
+/// The conditions in a response. `None` if the response has no valid listing, as from Apache Kafka.
 pub fn listing(response: &DescribeActivityResponse) -> Option<Listing> {
     serde_json::from_str(response.conditions()?).ok()
 }
 
-/// The configuration files that brokers have named in their listings. A node without one has a flag there, or nothing.
+/// The paths of the brokers' configuration files, from their listings. A node without such a file reports the flag
+/// `--from-env` or nothing, and is left out.
 pub fn files<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> BTreeMap<NodeId, String> {
     let named = responses.filter_map(|(id, response)| Some((id, listing(response)?.file)));
     named.filter(|(_, file)| file.starts_with('/')).collect()
@@ -94,8 +96,10 @@ async fn brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
     Ok(admin.describe_cluster(include_fenced).await?.nodes.iter().map(|node| node.node.id).collect())
 }
 
-/// Removes what two sources report twice. A check that has the same name and nodes as a condition gets its start time.
+/// Merges each finding from conditions into the client's finding with the same name (`check`) and nodes, so that a
+/// problem is listed once. The client's finding takes over the conditions, which record when the problem started.
 pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
+    // A finding without conditions comes from a check of the client.
     let (mut checks, raised): (Vec<Finding>, Vec<Finding>) =
         findings.into_iter().partition(|finding| finding.conditions.is_empty());
     // Conditions are appended to `checks` below, and must not be merged with each other.
@@ -107,11 +111,12 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             .find(|check| check.check == finding.check && check.nodes == finding.nodes)
         {
             Some(check) => {
-                // Only the node knows the path of its configuration file, so its own remedy is the better one.
+                // The remedy for a broker that cannot write to the object store names the broker's configuration file.
+                // Only the broker knows that path, so its own remedy is the better one.
                 if check.check == table::nodes::DENIED_STORE.name {
                     check.remedy = finding.remedy;
                 } else if check.check == table::nodes::FULL_DISK.name {
-                    // It also knows what fills its disk, and whether its object store works.
+                    // Only the broker knows what fills its disk, and whether its object store works.
                     check.cause = finding.cause;
                     check.remedy = finding.remedy;
                 }
@@ -122,13 +127,13 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             None => checks.push(finding),
         }
     }
-    // The sort is stable, and only moves the store's causes to the front.
+    // `shared_sort_by_key` is a stable sort like `sort_by_key`, so it only moves `STORE_CAUSES` to the front.
     checks.shared_sort_by_key(|check| !STORE_CAUSES.contains(&check.check));
     checks
 }
 
-/// Announces a service's conditions, and keeps a broker informed of them. It never returns, and sends nothing while there
-/// is nothing to report.
+/// Keeps a broker informed of a service's conditions. It never returns, and sends nothing while there is nothing to
+/// report. The ACLs on `owner`, such as the service's group, decide who sees the conditions.
 pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
     let admin = admin.within(TIMEOUT);
     // This is the broker that has the last report, if that had conditions. It needs an empty report when they have
@@ -137,6 +142,7 @@ pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
     let mut has_warned = false;
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
+        // `list` also logs the conditions that have outlasted their grace period, and returns only such ones.
         let report =
             Report { owner: owner.clone(), reporter: conditions.reporter(), conditions: conditions.list().conditions };
         let is_empty = report.conditions.is_empty();

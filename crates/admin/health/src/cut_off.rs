@@ -16,16 +16,18 @@ use crate::snapshot::{Liveness, Snapshot};
 
 /// The impact of a broker that does not know that its leaderships have moved.
 pub(crate) const STALE_LEADER: ClientImpact = ClientImpact::AffectedIf("consumers still fetch from it");
-/// A machine that is off delays a check for this long.
+/// The timeout of a probe. A fenced broker whose machine is off delays the health check for this long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fenced brokers that respond, and list themselves among the active ones.
+/// A Metadata response omits fenced brokers, so a broker that lists itself has stale metadata.
 pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
     let is_fenced = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|broker| broker.liveness == Liveness::Fenced);
     if !snapshot.brokers.keys().any(is_fenced) {
         return Vec::new();
     }
-    // Apache Kafka before 4.0 does not list fenced brokers. The client records any other failure for the report.
+    // This fails on Apache Kafka before 4.0, which does not list fenced brokers. `admin` adds any other failure to its
+    // list of failed reads, which the health report shows.
     let include_fenced = true;
     let Ok(cluster) = admin.describe_cluster(include_fenced).await else { return Vec::new() };
 
@@ -34,6 +36,7 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
         let admin = admin.within(TIMEOUT);
         probes.spawn(async move {
             // A broker that this client cannot reach is ignored: it cannot keep consumers on the same network either.
+            // This sends a Metadata request to that very broker, on a new connection.
             let listed = admin.nodes_listed_by(&node).await.ok()?;
             listed.iter().any(|other| other.id == node.id).then_some(node.id)
         });

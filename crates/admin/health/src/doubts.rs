@@ -32,7 +32,8 @@ const SIZES: [(&str, i64); 8] = [
     ("follower.replication.throttled.rate", 1_000),
 ];
 
-/// The doubt about a configuration key or a quota. `typed` is the value before its unit is converted.
+/// The warning for a configuration key or a quota, or `None` if the value looks intended. `typed` is the value as the
+/// user wrote it, with its unit if it has one.
 pub fn setting(key: &str, typed: &str) -> Option<String> {
     let typed = typed.trim();
     if key == "request_percentage" {
@@ -40,10 +41,11 @@ pub fn setting(key: &str, typed: &str) -> Option<String> {
         return Some(format!("{key}={fraction} is less than one percent of a CPU core; a whole core is 100"));
     }
 
+    // A value with a unit does not parse. A negative one, such as -1 for no limit, is neither a duration nor a size.
     let number = typed.parse::<i64>().ok().filter(|number| *number >= 0)?;
     if LONG_DURATIONS.contains(&key) {
-        // A multiple of 86,400 was probably meant as days in seconds, unless it is also a whole number of minutes in
-        // milliseconds, or at least a day in milliseconds.
+        // A multiple of 86,400 was probably meant as days in seconds, such as 604800 for a week. It is taken as
+        // intended if it also makes sense in milliseconds: as a whole number of minutes, or as a day or more.
         let is_days_in_seconds = number % DAY_SECONDS == 0 && number % MINUTE_MS != 0 && number < DAY_SECONDS * 1_000;
         // The keys with `delete` are about tombstones, so 0 deletes no records there.
         let advice = if number == 0 && key.ends_with("retention.ms") && !key.contains("delete") {
@@ -70,6 +72,7 @@ pub fn partitions(count: i32) -> Option<String> {
 
 /// The doubts about a topic that was created with these `typed` keys and values.
 pub fn new_topic(topic: &CreatedTopic, typed: &[(String, String)]) -> Vec<String> {
+    // The partition count and the replication factor are `None` if the broker has not reported them.
     let mut doubts = Vec::from_iter(topic.partitions.and_then(partitions));
     for (key, value) in typed {
         doubts.extend(setting(key, value));

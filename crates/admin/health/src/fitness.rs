@@ -1,5 +1,5 @@
-//! The nodes that have stepped aside because they cannot work. Each broker knows them all, so this also names the cause
-//! for a node that does not respond. Apache Kafka reports none.
+//! The unfit nodes: those that have given up their work because of a problem such as a hung disk. Each broker knows
+//! them all, so this also names the cause for a node that does not respond. Apache Kafka reports none.
 
 use std::collections::BTreeMap;
 
@@ -35,10 +35,12 @@ pub fn unfit<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityRe
     unfit
 }
 
-/// One finding for each problem.
+/// One finding for each problem. A finding is what a health check prints: a headline, the cause and a remedy.
 pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item = Finding> {
     let problems = unfit.iter().flat_map(|(id, problems)| problems.iter().map(move |problem| (*id, problem)));
     problems.map(move |(id, problem)| {
+        // Two causes get a more specific remedy than their general one. `NODE_FILE` is the usual path of
+        // server.properties, and `FREE_SPACE` lists the ways to free a disk.
         let remedy = match problem.cause {
             Cause::DeniedStore => {
                 format!("run `vltava store check {NODE_FILE}` on the node, and correct its credentials or its network")
@@ -47,7 +49,8 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
             other => other.remedy().to_owned(),
         };
         let mut remedy = format!("{remedy}; the node then returns by itself");
-        // Its remedy can include a restart, so it gets the warning to check before a stop.
+        // The remedy for stale metadata can include a restart, so `before_stop` adds the advice to check first that
+        // the node is safe to stop.
         if problem.cause == Cause::StaleMetadata {
             remedy += &format!("; {}", before_stop(id));
         }

@@ -29,7 +29,7 @@ const MAX_HEADERS: i32 = 10_000;
 pub struct Lag {
     /// Until [`measure`] has found the oldest unread record, markers before it count too.
     pub records: i64,
-    /// `None` until then.
+    /// The lag in time. `None` while it is unknown.
     pub ms: Option<i64>,
     /// Whether the time is interpolated.
     pub is_estimate: bool,
@@ -110,6 +110,7 @@ async fn query_brokers(
 ) -> BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> {
     let wanted = Vec::from_iter(searches.iter().flatten().map(|(key, offsets)| (key.clone(), offsets.start)));
     let mut known: BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> = BTreeMap::new();
+    // The leaders can also search a number of bytes of each log for gaps in the offsets. The lag does not need that.
     let no_gap_search = 0;
     for (index, backlog) in brokers::backlogs(admin, &wanted, no_gap_search).await {
         let (key, from) = wanted[index].clone();
@@ -173,13 +174,17 @@ fn complete(lag: &mut Lag, known: &BTreeMap<Offset, Unread>, now_ms: TimestampMs
 
 /// The search in one partition.
 struct Search {
+    /// From the group's offset to the high watermark.
     offsets: Range<Offset>,
+    /// The offset of the next fetch.
     position: Offset,
     isolation: IsolationLevel,
 }
 
-/// Returns each partition with the offset from which its search started. One that cannot be read is left out.
-/// It fetches in rounds of growing size, and also leaves out a partition whose search has not ended after the last.
+/// Fetches the oldest unread record of each partition. `wanted` has the offsets from a group's position to the high
+/// watermark. Returns each partition with the offset from which its search started. A partition is left out, and its
+/// lag in time stays unknown, if its search has not ended after the last round or fails with another error than
+/// `Denied`.
 async fn search(
     admin: &Admin,
     wanted: BTreeMap<TopicPartition, Range<Offset>>,
@@ -193,6 +198,7 @@ async fn search(
         // A fetch has one isolation level. A search starts with `read_committed`, to skip aborted records, and switches
         // at the last stable offset.
         for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
+            // The searches that would exceed the response size wait for a later round.
             let due =
                 pending.iter().filter(|(_, search)| search.isolation == isolation).take(MAX_RESPONSE_BYTES / bytes);
             let offsets: Vec<(TopicPartition, Offset)> =
@@ -202,6 +208,7 @@ async fn search(
             }
             for (partition, fetched) in admin.fetch_records(&offsets, bytes, isolation).await {
                 let Some(mut search) = pending.remove(&partition) else { continue };
+                // A fetch may bring no record, only markers or aborted ones. `read` then advances the search past them.
                 match fetched.map(|records| search.read(records)) {
                     Ok(Some(unread)) => results.push((partition, search.offsets.start, Ok(unread))),
                     Ok(None) => _ = pending.insert(partition, search),
@@ -234,7 +241,8 @@ impl Search {
             Some(Err(_)) => Some(Unread { offset: self.position, timestamp_ms: None }),
             None => {
                 self.position = self.position.max(records.next_offset());
-                // At the last stable offset the search goes on, because the records of an open transaction wait too.
+                // With `read_committed`, `end_offset` is the last stable offset. The search continues beyond it,
+                // because the records of an open transaction are unread too.
                 if self.position >= records.end_offset() {
                     self.isolation = IsolationLevel::ReadUncommitted;
                 }

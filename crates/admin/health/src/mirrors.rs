@@ -141,9 +141,11 @@ fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
 }
 
 /// What is wrong with a mirror, judged only by its description.
+/// The findings are failed topics, stalled topics, lag, a pause, records left at the source, and a problem of the whole
+/// mirror, each at most once.
 pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     let name = &mirror.name;
-    // This gives some names of the matching topics and the error of the first, or `None` if no topic matches.
+    // This lists the first few topics that pass `test`, with the error of the first. It is `None` if none passes.
     let select = |test: fn(&Topic) -> bool| {
         let topics: Vec<&Topic> = mirror.topics.iter().filter(|topic| test(topic)).collect();
         let names: Vec<_> = topics.iter().map(|topic| &topic.name).collect();
@@ -171,12 +173,15 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
         },
     );
 
+    // A pause is a warning, because the source's retention can delete records that are not copied yet.
     let paused = (State::named(&mirror.state) == State::Paused).then(|| {
         Finding::warning("mirror-paused", format!("mirror {name} is paused"))
             .cause("an operator has paused it, and the source's retention continues")
             .remedy(format!("run `vltava mirrors resume {name}`"))
     });
 
+    // A stopped topic is switched, so the mirror never copies the records in its lag. A failover is a switch that does
+    // not wait for them.
     let left =
         select(|topic| State::named(&topic.state) == State::Stopped && topic.lag_records > 0).map(|(topics, _)| {
             Finding::warning(
@@ -187,7 +192,8 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
             .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
         });
 
-    // The mirror's first problem is left out if the finding about stalled topics has the same cause.
+    // `problems` belong to the mirror as a whole. Only the first is reported, and not if the finding about stalled
+    // topics already has it in its cause.
     let problem = mirror
         .problems
         .first()

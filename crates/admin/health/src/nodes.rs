@@ -13,7 +13,7 @@ use vltava_client::{Admin, AdminError};
 use crate::snapshot::{Liveness, Snapshot, read_brokers};
 use crate::{Style, problems, voters};
 
-/// It outlasts an election.
+/// The timeout of the DescribeQuorum request. It is longer than an election takes.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 const EFFECT_REMEDY: &str = "restore the quorum first, and then check with `vltava cluster health`";
 
@@ -39,7 +39,8 @@ impl Nodes {
         self.explain(admin, &error, style).await
     }
 
-    /// The same for a DescribeQuorum request that has failed. A rejection shows nothing about the quorum.
+    /// The finding `no-quorum` for a DescribeQuorum request that has failed with `error`. `None` if the request was
+    /// rejected, because that shows nothing about the quorum.
     pub async fn explain(&self, admin: &Admin, error: &AdminError, style: Style) -> Option<Finding> {
         if matches!(error, AdminError::Refused { .. }) {
             return None;
@@ -48,10 +49,12 @@ impl Nodes {
     }
 }
 
-/// Replaces the remedies of the conditions that follow from the lost quorum, because they could contradict its own.
-/// A condition is a problem that a node raises about itself.
+/// Replaces the remedies of the conditions that follow from the lost quorum, because they could contradict the remedy
+/// of `no_quorum`. A condition is a problem that a node raises about itself, and a finding is what a health check
+/// prints.
 pub fn defer_to_quorum(no_quorum: &Finding, conditions: &mut [Active]) {
     let mut findings = vec![no_quorum.clone()];
+    // Conditions with the same name and problem become one finding, which keeps them in its field `conditions`.
     findings.extend(crate::conditions::findings(Listing { conditions: conditions.to_vec(), ..Listing::default() }));
     // `group` arranges the findings into causes and their effects, by index. Index 0 is `no_quorum`.
     let effects =

@@ -1,5 +1,5 @@
-//! The remedies whose commands depend on the state of the cluster. Each is whole, and the cluster accepts it as it is
-//! now.
+//! The remedies whose commands depend on the state of the cluster. Each command is complete, and the cluster accepts it
+//! in its present state.
 
 use conditions::table::cluster::FREE_SPACE;
 use types::{NodeId, TopicPartition};
@@ -57,6 +57,7 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
         // Its disk may have the only copy of committed metadata.
         return "start it; do not replace its machine or its disk while the quorum has no leader".to_owned();
     };
+    // Hidden partitions belong to topics that the caller may not describe, and the broker may have replicas of them.
     if replicas().next().is_none() && snapshot.hidden_partitions == 0 && !voters.contains(id) {
         return format!("start it, or remove it with `vltava cluster unregister {id}`");
     }
@@ -92,6 +93,7 @@ pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
 /// The remedy for a full log directory. It suggests a rebalance only if one of the broker's partitions has a running
 /// broker to move to.
 pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
+    // The first advice is how to free space. It is the general one if the snapshot lacks the disk's use.
     let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |disk| disk.remedy()).to_owned();
     let brokers = snapshot.alive().len();
     let can_move = snapshot
@@ -134,7 +136,7 @@ pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
 /// Whether an unclean election may find no replica, because no running broker lists the partition's log. It rebuilds
 /// a tiered or diskless partition nevertheless.
 pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
-    // Empty `directories` mean that they were not read, which proves nothing.
+    // Empty `directories` mean that they were not read, which proves nothing. `flatten` skips those with an error.
     let is_missing = |id: &NodeId| {
         let directories = &snapshot.brokers[id].directories;
         !directories.is_empty()
@@ -144,18 +146,20 @@ pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
     !uses_store && partition.replicas.iter().filter(|id| snapshot.is_alive(**id)).all(is_missing)
 }
 
-/// How the selected partitions, whose logs are all lost, get a leader with an empty log. Each needs a running broker
-/// that has no replica of it.
-/// `None` if no selected partition has one.
+/// The commands that give the selected leaderless partitions a leader with an empty log. The caller selects those whose
+/// logs may all be lost. A reassignment adds a new, empty replica, which an unclean election can then choose.
+/// So each partition needs a running broker that has no replica of it. `None` if no selected partition has one.
 pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool) -> Option<String> {
     let mut running = snapshot.alive();
-    // Brokers with a cordoned log directory, and those that the balancer empties, should get no new replicas.
+    // Brokers with a log directory in `cordoned.log.dirs`, and those that the controller's balancer is draining, should
+    // get no new replicas. `flatten` skips the directories that were described with an error.
     running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned));
     running.retain(|id| !snapshot.draining.contains(id));
 
     let selected = snapshot.partitions.iter().filter(|partition| partition.leader.is_none() && is_selected(partition));
     let commands = selected.filter_map(|partition| {
         // The new assignment keeps the replication factor, and starts with the brokers that have no replica yet.
+        // `origin` is the replicas without those that a reassignment is adding.
         let (held, spare): (Vec<NodeId>, Vec<NodeId>) = running.iter().partition(|id| partition.replicas.contains(id));
         let replicas = spare.iter().chain(&held).take(partition.origin().len());
         let ids: Vec<String> = replicas.map(NodeId::to_string).collect();
@@ -207,13 +211,15 @@ pub(crate) fn redundancy(snapshot: &Snapshot, partitions: &[&Partition]) -> Stri
 /// The argument of the reassignment, or else the number of running brokers that it needs.
 fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<String, usize> {
     let TopicPartition { topic, partition: number } = &partition.key;
-    // It adds at least one replica to the present ones, and ends with more than `min.insync.replicas`.
-    let needed = snapshot.configured_min_isr(topic).max(partition.replicas.len()) + 1;
+    // It adds at least one replica to those that a running reassignment leaves, and ends with more than
+    // `min.insync.replicas`.
+    let kept = partition.target();
+    let needed = snapshot.configured_min_isr(topic).max(kept.len()) + 1;
     let spare = snapshot.alive().into_iter().filter(|id| {
         let is_cordoned = snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned);
-        !partition.replicas.contains(id) && !is_cordoned
+        !kept.contains(id) && !is_cordoned && !snapshot.draining.contains(id)
     });
-    let replicas: Vec<NodeId> = partition.replicas.iter().copied().chain(spare).take(needed).collect();
+    let replicas: Vec<NodeId> = kept.iter().copied().chain(spare).take(needed).collect();
     if replicas.len() < needed || !replicas.iter().all(|id| snapshot.is_alive(*id)) {
         return Err(needed);
     }
@@ -229,6 +235,8 @@ fn positional(arguments: Vec<String>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use vltava_client::Reassignment;
+
     use super::*;
     use crate::snapshot::Liveness;
     use crate::voters::Voters;
@@ -249,6 +257,14 @@ mod tests {
         snapshot.voters = Some(voters);
         assert!(stopped_broker(&snapshot, 3).contains(" --no-initial-controllers`"));
         assert!(stopped_broker(&snapshot, 4).contains("`vltava cluster unregister 4`"));
+    }
+
+    #[test]
+    fn replicas_are_added_to_the_target_of_a_running_move() {
+        let mut snapshot = Snapshot::example(2, &[(&[2, 1], &[1], 1)]);
+        let moving = Reassignment { replicas: vec![2, 1], adding: vec![2], removing: vec![1] };
+        snapshot.partitions[0].reassignment = Some(moving);
+        assert_eq!(redundant_assignment(&snapshot, &snapshot.partitions[0]).as_deref(), Ok("t:0=2,1"));
     }
 
     #[test]
@@ -281,5 +297,12 @@ mod tests {
     fn unclean_election_names_its_partitions() {
         let remedy = unclean_election(&[TopicPartition::new("a", 1), TopicPartition::new("-b", 0)]);
         assert!(remedy.starts_with("`vltava partitions elect --unclean -- a:1 -b:0`"), "{remedy}");
+    }
+
+    #[test]
+    fn replicas_are_not_added_on_a_draining_broker() {
+        let mut snapshot = Snapshot::example(3, &[(&[2], &[2], 1)]);
+        snapshot.draining = vec![1];
+        assert_eq!(redundant_assignment(&snapshot, &snapshot.partitions[0]).as_deref(), Ok("t:0=2,3"));
     }
 }

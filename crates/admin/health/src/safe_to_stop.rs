@@ -16,13 +16,14 @@ pub async fn examine(
     unavoidable: Severity,
     style: Style,
 ) -> Result<Vec<Finding>, ReadError> {
-    // The verdict needs the failed reads, also if the caller's client does not record them.
+    // The verdict needs the list of failed reads. `unknowns` is the caller's list, or a new one if it keeps none.
     let admin = &admin.recording(&admin.unknowns());
     // Without a quorum, that finding alone is the verdict.
     let voters = match voters::read_or_finding(admin, style).await? {
         Ok(voters) => voters,
         Err(finding) => return Ok(vec![finding]),
     };
+    // The default leaves out the optional parts: log directories, broker configs and reassignments.
     let snapshot = Snapshot::read(admin, Parts::default(), style).await?;
 
     let mut found = findings(&snapshot, &voters, id, unavoidable);
@@ -41,13 +42,15 @@ pub fn unknown_node(snapshot: &Snapshot, voters: &Voters, id: NodeId) -> Option<
     (!is_known).then(|| finding.nodes([id]))
 }
 
-/// What the stop of a node would break in a cluster that was read already.
+/// What the stop of node `id` would break in a cluster that was read already. `voters` is the controller quorum.
+/// Outages that no wait can avoid get the severity `unavoidable`.
 pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: Severity) -> Vec<Finding> {
     // An unfit node, such as one with a hung or full disk, cannot take over. But it counts as fit if the node to stop
     // is unfit too: a fault that all nodes share must not block the restart that may repair it.
     let is_unfit = |other: NodeId| snapshot.cannot_replicate(other) && !snapshot.cannot_replicate(id);
     let mut voters = voters.clone();
-    // A voter whose problem stops all of its replicas does not count towards the majority.
+    // `stops_node` is true for a hung disk and for stale metadata, but not for a full disk. A voter with such a problem
+    // does not count towards the majority, even if it is caught up.
     for voter in voters.members.iter_mut().filter(|member| is_unfit(member.id)) {
         voter.is_caught_up &=
             !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|problem| problem.cause.stops_node());
@@ -61,12 +64,13 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     };
     let falls_below_min_isr =
         |partition: &Partition| remaining(partition).is_some_and(|count| count < partition.min_isr);
-    // Waiting cannot help a partition that needs every replica, and has all the others in sync already.
+    // Waiting cannot help a partition that has no more replicas than `min.insync.replicas`, and has all the others in
+    // sync already.
     let is_unavoidable = |partition: &Partition| {
         partition.needs_every_replica() && remaining(partition) == Some(partition.replicas.len() - 1)
     };
 
-    // The partition keeps in-sync replicas, but none of them can write to the object store, which this node can.
+    // The partition keeps in-sync replicas, but only this node can write to the object store.
     let is_last_writer = |partition: &Partition| {
         remaining(partition).is_some_and(|count| count > 0)
             && !snapshot.is_denied_store(id)
@@ -78,11 +82,16 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .remedy("first restore the other brokers' access to the store; `vltava store check` tests it")
             .affecting(snapshot.select(|partition| is_last_writer(partition) && is_affected(partition)))
     };
+    // Both kinds of topic write to the object store. A diskless topic uploads its new records, so losing the last
+    // writer is an error. A tiered topic only offloads rolled segments, which can wait on the disks.
     let is_diskless = |partition: &Partition| snapshot.has_enabled(partition, DISKLESS);
     let is_only_tiered =
         |partition: &Partition| snapshot.has_enabled(partition, REMOTE_STORAGE) && !is_diskless(partition);
 
-    let wait = "start the other brokers and wait until they are in sync; `vltava cluster health` names them";
+    let wait = match snapshot.brokers.keys().all(|&other| other == id || snapshot.is_alive(other)) {
+        true => "wait until the other replicas are in sync, and any reassignment of these partitions has ended",
+        false => "start the other brokers and wait until they are in sync; `vltava cluster health` names them",
+    };
     // Each entry is `None` if it affects no partition. The first three exclude each other.
     let partitions = [
         Finding::error("offline", "partitions would have no leader")
@@ -109,6 +118,7 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
         // Partitions that ACLs hide were not checked, so the stop cannot be called safe.
         snapshot.incompleteness(Severity::Error),
     ];
+    // Each problem of an unfit node is also reported as a warning, whether or not it affects this stop.
     let unfit = crate::fitness::findings(&snapshot.unfit, Severity::Warning);
     nodes.into_iter().chain(partitions).flatten().chain(unfit).collect()
 }
@@ -117,6 +127,7 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
 /// majority even when they are all caught up.
 fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<Finding> {
     let all = voters.members.len();
+    // These are the number of the other voters, and how many of them are caught up.
     let (others, caught_up) = voters.others(id);
     if !voters.contains(id) || caught_up >= majority(all) {
         return None;
@@ -157,6 +168,18 @@ mod tests {
         let mut snapshot = Snapshot::example(3, &[(ALL, ALL, 2)]);
         snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Unreachable("refused".to_owned());
         assert_eq!(errors(&snapshot, &[true; 3], 1, Severity::Error), ["under-min-isr"]);
+    }
+
+    #[test]
+    fn brokers_are_to_be_started_only_if_one_is_down() {
+        let remedy = |snapshot: &Snapshot| {
+            let found = findings(snapshot, &Voters::example(&[true; 3]), 1, Severity::Error);
+            found.into_iter().find(|finding| finding.check == "offline").unwrap().remedy
+        };
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2], &[1], 1)]);
+        assert!(remedy(&snapshot).starts_with("wait until"));
+        snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Unreachable("refused".to_owned());
+        assert!(remedy(&snapshot).starts_with("start the other brokers"));
     }
 
     #[test]

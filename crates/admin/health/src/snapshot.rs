@@ -18,7 +18,8 @@ use crate::{ReadError, Style};
 
 /// A broker that accepts no connection within this time counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Eviction keeps up to 14 % of a disk free, and one large segment can add to that.
+/// A disk with less than a fifth free counts as filled. That includes a disk on which the broker evicts segments that
+/// the object store also has: eviction keeps up to 14 % free, and one large segment can add to that.
 const FILLED_DISK_DIVISOR: u64 = 5;
 /// Limits the size of a DescribeConfigs response.
 const TOPICS_PER_REQUEST: usize = 500;
@@ -140,7 +141,7 @@ pub struct Snapshot {
     pub voters: Option<Voters>,
     /// The registered brokers, and those that partitions name.
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// The nodes that cannot work.
+    /// The nodes that have a problem such as a hung disk or failing writes to the object store, with their problems.
     pub unfit: Unfit,
     /// The brokers that other brokers cannot reach, if the caller has added them. The controller avoids them as leaders.
     pub avoided: BTreeSet<NodeId>,
@@ -152,6 +153,8 @@ pub struct Snapshot {
     pub partitions: Vec<Partition>,
     /// The bytes per second that are written to a partition and fetched from it, if the caller has added them.
     pub rates: BTreeMap<TopicPartition, [u64; 2]>,
+    /// The bytes per second that consumers fetch from a broker because of its rack, if the caller has added them.
+    pub rack_reads: BTreeMap<NodeId, u64>,
     /// The brokers that the balancer empties, if the caller has added them.
     pub draining: Vec<NodeId>,
     /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
@@ -201,6 +204,7 @@ impl Snapshot {
     }
 
     /// Reads only what a plan needs: brokers, disks and replicas. With `topic`, it reads that topic and its settings.
+    /// Without `topic`, it reads no topic settings, so `min_isr` is 1 in every partition.
     pub async fn read_layout(admin: &Admin, topic: Option<&str>, style: Style) -> Result<Snapshot, ReadError> {
         Snapshot::read_layout_with([admin, admin], topic, style).await
     }
@@ -351,6 +355,7 @@ impl Snapshot {
 
     /// Whether a hung or full disk or stale metadata keeps the node from replicating.
     pub fn cannot_replicate(&self, id: NodeId) -> bool {
+        // `DeniedStore`, the only other cause, means that writes to the object store fail or hang.
         self.unfit.get(&id).into_iter().flatten().any(|problem| problem.cause != Cause::DeniedStore)
     }
 
@@ -429,7 +434,7 @@ impl Snapshot {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }
 
-        // A directory is filled if less than a fifth of it is free.
+        // `None` sorts first, so a directory with a total size but unknown usable bytes counts as filled too.
         let is_filled = |directory: &LogDir| {
             directory.usable_bytes < directory.total_bytes.map(|total| total / FILLED_DISK_DIVISOR)
         };
@@ -468,8 +473,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Adds a topic's partitions, and takes their entries out of `reassignments`. The topic's settings must have been
-    /// read.
+    /// Adds a topic's partitions, and takes their entries out of `reassignments`. Their `min_isr` is 1 unless the
+    /// topic's settings have been read.
     fn add_topic(&mut self, topic: TopicDescription, reassignments: &mut BTreeMap<TopicPartition, Reassignment>) {
         let min_isr = self.configured_min_isr(&topic.name);
         // The keys are cloned from this one, so that they share the topic's name.
@@ -480,7 +485,8 @@ impl Snapshot {
                 self.brokers.entry(*id).or_insert_with(|| Broker { liveness: Liveness::Unlisted, ..Broker::default() });
             }
             let reassignment = reassignments.remove(&key);
-            // A leader leaves out the replicas that a reassignment adds, unless a replica outside the ISR is eligible.
+            // A leader caps `min.insync.replicas` at the number of replicas. It leaves out those that a reassignment
+            // adds, unless the partition has eligible leader replicas (ELR).
             let has_eligible = described.eligible_leader_replicas.as_ref().is_some_and(|ids| !ids.is_empty());
             let uncounted = reassignment.as_ref().filter(|_| !has_eligible).map_or(0, |moving| moving.adding.len());
             let min_isr = min_isr.min(described.replicas.len().saturating_sub(uncounted).max(1));
@@ -508,20 +514,23 @@ fn request_listing(request: DescribeActivityRequest) -> DescribeActivityRequest 
 }
 
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
+/// The snapshot has no topics yet. `style` words the error with which a broker is marked as unreachable.
 pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
     let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
     let admin = admin.within(PROBE_TIMEOUT);
     let listed: Vec<NodeId> =
         brokers.iter().filter(|(_, broker)| broker.liveness == Liveness::Alive).map(|(id, _)| *id).collect();
     let request = request_listing(fitness::request(DescribeActivityRequest::default()));
-    // The ApiVersions requests only test the connections. The other one returns the unfit nodes and the configuration
-    // files.
+    // The ApiVersions requests only test the connections. DescribeActivity, Vltava's own API, returns the nodes'
+    // problems (`unfit`) and the configuration files. Its errors are ignored, because Apache Kafka does not support it.
     let (probes, reports) = tokio::join!(admin.api_versions(), admin.describe_activity(&listed, &request));
     let probes = probes?;
     let responses = || reports.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)));
     let unfit = fitness::unfit(responses());
     let files = crate::conditions::files(responses());
 
+    // A problem is `Confirmed` while it lasts and the node gives up work because of it. A node stays in `unfit` for a
+    // while after that.
     let hangs = |id| {
         unfit
             .get(id)

@@ -24,7 +24,8 @@ pub struct Tiers {
     pub last_tiered: Option<Offset>,
 }
 
-/// Queries the leaders of these partitions. A partition without a leader would delay the result until the timeout.
+/// Queries the leaders of these partitions. An offset whose query fails is `None`.
+/// A partition without a leader would delay the result until the timeout.
 pub async fn read(admin: &Admin, topic: &str, partitions: &[i32]) -> BTreeMap<i32, Tiers> {
     let mut tiers: BTreeMap<i32, Tiers> = BTreeMap::new();
     for spec in [OffsetSpec::EarliestLocal, OffsetSpec::LatestTiered] {
@@ -38,9 +39,10 @@ pub async fn read(admin: &Admin, topic: &str, partitions: &[i32]) -> BTreeMap<i3
     tiers
 }
 
-/// Compares the brokers' store URLs if a topic needs the store. It skips brokers that report none.
+/// Returns an error finding if a topic needs the object store and the brokers have different URLs for it. It skips
+/// brokers that have no URL, or whose configuration cannot be read.
 pub(crate) async fn differing_stores(admin: &Admin, snapshot: &Snapshot) -> Option<Finding> {
-    // Without a topic that uses the store, there is no finding.
+    // Only tiered and diskless topics use the store, and a diskless topic has `REMOTE_STORAGE` set too.
     snapshot
         .topic_configs
         .values()

@@ -9,12 +9,14 @@ use crate::finding::Finding;
 
 const REMEDY: &str = "repeat the check; if it fails again, run it on a host that reaches every broker";
 
-/// An error if the [recording](Admin::recording) client of the check has failed to read something. A broker that has
-/// not reported may be unable to take over, and may know of partitions that ACLs hide.
-/// `id` is the node that is to be stopped.
+/// An error for the check whether the node `id` is safe to stop, if that check has failed to read something. `admin` is
+/// the check's client, and records its failed reads in `unknowns`. A broker that has not responded may be unable to
+/// take over the node's partitions, and may know of partitions that ACLs hide from the caller.
 pub fn finding(admin: &Admin, id: NodeId, style: Style) -> Option<Finding> {
-    // A node that hangs must not block the restart that would repair it, so its own failures do not count.
+    // `sentences` describes each failed read, and calls `style.error` to word its error. It would omit the failures
+    // that the lines in `already_reported` name.
     let already_reported: &[&str] = &[];
+    // A node that hangs must not block the restart that would repair it, so its own failures do not count.
     let sentences = admin.unknowns().without_broker(id).sentences(already_reported, style.error);
     if sentences.is_empty() {
         return None;

@@ -44,12 +44,13 @@ pub struct Voter {
 impl Voters {
     /// A voter counts as caught up only if it fetches during this call, so one that has just stopped does not.
     pub async fn read(admin: &Admin, style: Style) -> Result<Voters, AdminError> {
+        // `progress` shows the caller's progress line. It takes the steps done, the total, and the next step's name.
         (style.progress)(0, 1, "reading the quorum");
         let mut quorum = admin.describe_quorum().await?;
         let mut epoch = quorum.leader_epoch;
         let mut began = leader_time(&quorum);
         // A voter that was caught up recently, but has not fetched since `began`, may be between two fetches or may
-        // have stopped. The loop waits for it.
+        // have stopped. The loop waits for it, and it counts as behind if it has not fetched by the last poll.
         for _ in 0..MAX_POLLS {
             let is_undecided =
                 |replica: &QuorumReplica| is_recent(&quorum, replica) && !has_fetched(&quorum, replica, began);

@@ -41,18 +41,23 @@ struct Overlap {
 }
 
 impl Snapshot {
-    /// Finds the recorded clusters that the worker belongs to: those with its URL, and those of whose connectors it has
-    /// more than half. The connectors must have been read.
+    /// Finds the recorded clusters that the worker belongs to, and stores their first URLs in `first_connect_urls`. A
+    /// cluster matches if a claim lists the worker's URL for it. One more can match by its connectors: the worker must
+    /// have more than half of them, and meet the conditions of `Overlap`. The connectors must have been read.
     pub(crate) fn recognize_connect_cluster(&mut self, request: &Request) {
+        // The URL is set when the worker's connectors are read. Without it, this run has no worker.
         let Some(url) = &self.connect_url else { return };
+        // A document is a manifest with the desired state of one object. Its mode says whether the run manages that
+        // object, or leaves it alone because of a Strimzi annotation.
         let modes: BTreeMap<_, _> = request.documents.iter().map(|document| (&document.id, document.mode)).collect();
         let mut same = BTreeSet::new();
         let mut overlaps: BTreeMap<&str, Overlap> = BTreeMap::new();
         for (id, claim) in &self.claims {
             let mode = modes.get(id);
-            // The snapshot has no state for a connector that is paused, unmanaged or unreadable, so that is no
-            // evidence.
+            // The snapshot has no state for a connector that is paused, unmanaged or unreadable, so its absence is no
+            // evidence. A claimed connector without a document has no mode, and is read.
             let is_read = mode.is_none_or(|mode| *mode == Mode::Managed) && !self.failures.contains_key(id);
+            // Only the claims of the owner on whose behalf this run applies the documents count.
             if id.kind != Kind::Connector || Some(&claim.owner) != request.owner.as_ref() || !is_read {
                 continue;
             }

@@ -21,6 +21,7 @@ impl Scrubber {
     pub(crate) fn with_masker(config: &BTreeMap<String, String>, masker: &Masker) -> Scrubber {
         let mut secrets = Vec::new();
         for (key, value) in config {
+            // `find` returns the byte ranges of the secrets, such as a whole password or the password within a URL.
             secrets.extend(masker.find(key, value).into_iter().map(|range| value[range].to_owned()));
         }
         secrets.retain(|secret| secret.len() >= MIN_SECRET_BYTES);
@@ -29,7 +30,8 @@ impl Scrubber {
         Scrubber(secrets)
     }
 
-    /// Hides the secrets, and those in any URL of the message, which may come from a config provider.
+    /// Replaces the configuration's secrets with `MASK`. It also masks the credentials in every URL of the message,
+    /// because a secret that a config provider has filled in is not in the configuration.
     pub fn scrub(&self, message: &str) -> String {
         let known = self.0.iter().fold(message.to_owned(), |message, secret| message.replace(secret, MASK));
         let mut scrubbed = String::new();

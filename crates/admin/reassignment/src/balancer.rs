@@ -74,12 +74,14 @@ fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
 /// Also returns why the other brokers have no status.
 async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
     let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
+    // The closure recognizes the report of a broker whose version supports the query.
     let reports = activity::ask_all(admin, &query, |report| report.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
     let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|broker| broker.balancer).collect();
     // Each broker reports only the moves between its own log directories, so those of all brokers are combined.
     let directory_moves = all.iter().flat_map(|status| status.directory_moves.clone()).collect();
-    // `is_known` is set if the status has the result of a round.
+    // `is_known` is set if the status has the result of a round. `hidden_moves` counts the running moves of topics that
+    // the caller may not describe.
     let best = all.into_iter().max_by_key(|status| (status.is_enabled, status.is_known, status.hidden_moves));
     Ok((best.map(|status| Status { directory_moves, ..status }), reports.silent))
 }
@@ -97,7 +99,8 @@ pub async fn set_draining(admin: &Admin, ids: &[NodeId], is_draining: bool) -> R
 }
 
 /// Asks the balancer to drain these brokers, and returns true when they have no replicas. `progress` gets the number of
-/// finished partitions and their total. It fails if only partitions without a leader are left.
+/// finished partitions and their total. It fails if only partitions without a leader are left, because a new replica
+/// copies from the leader. The brokers then remain listed for the drain.
 /// It returns false if the balancer is turned off or the drain is cancelled. `warn` gets each new wait.
 pub async fn drain(
     admin: &Admin,
@@ -139,7 +142,8 @@ pub async fn drain(
         }
 
         if let Some(status) = status(admin).await? {
-            // A broker's metadata can lack the key for a moment. So only a drain that was listed can have ended.
+            // The status comes from a broker, whose metadata may not have the change of `DRAIN` yet. So only a drain
+            // that was listed before can have been cancelled.
             let is_listed = ids.iter().all(|id| status.draining.contains(id));
             if !status.is_enabled || (was_listed && !is_listed) {
                 return Ok(false);
@@ -174,8 +178,8 @@ fn waits_of<'a>(status: &'a Status, reasons: &'a [Reason], ids: &'a [NodeId]) ->
         .filter(move |wait| ids.is_empty() || wait.brokers.is_empty() || wait.brokers.iter().any(|id| ids.contains(id)))
 }
 
-/// What holds up the drain of these brokers. A wait for lost replicas counts only if it names brokers.
-/// The replicas of a drained broker move as lost ones after the timeout. What pauses all healing stops no drain.
+/// What holds up the drain of these brokers. If a drained broker stays down, its replicas move with the reason
+/// `Lost`, so such a wait counts too. One that names no broker does not: it pauses all healing, but no drain.
 fn waits_of_drain<'a>(status: &'a Status, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
     waits_of(status, &[Reason::Drain, Reason::Lost], ids)
         .filter(|wait| wait.reason.as_deref() != Some(Reason::Lost.name()) || !wait.brokers.is_empty())
@@ -296,7 +300,7 @@ fn note_drains(finding: &mut Finding, status: &Status, down: &[NodeId]) {
     }
 }
 
-/// Whether the finding is about a stopped broker without replicas. With replicas, it would be an error.
+/// Whether the finding is about a stopped broker without replicas. With replicas, its severity would be `Error`.
 fn is_down_and_empty(finding: &Finding) -> bool {
     finding.check == "broker-down" && finding.severity == Severity::Warning
 }

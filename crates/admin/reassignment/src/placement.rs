@@ -40,6 +40,7 @@ pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::B
 /// Each broker with its state and the disk space that a plan may use. One that reports no disks has no limit.
 fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
     let described = snapshot.brokers.iter().map(|(&id, broker)| {
+        // `flatten` skips the directories that were described with an error.
         let is_cordoned = !broker.directories.is_empty()
             && broker.directories.values().flatten().all(|directory| directory.is_cordoned);
         let state = match snapshot.is_alive(id) {
@@ -49,14 +50,22 @@ fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
             true => State::Available,
         };
         let rack = broker.rack.clone().filter(|_| !placement.ignore_racks);
-        let unlimited =
-            plan::Broker { id, rack, state, free_bytes: u64::MAX, disk_bytes: u64::MAX, ..Default::default() };
+        let rack_reads = snapshot.rack_reads.get(&id).copied().unwrap_or(0);
+        let unlimited = plan::Broker {
+            id,
+            rack,
+            state,
+            rack_reads,
+            free_bytes: u64::MAX,
+            disk_bytes: u64::MAX,
+            ..Default::default()
+        };
         (unlimited, disks_of(snapshot, id, broker))
     });
     let described: Vec<(plan::Broker, Option<Disks>)> = described.collect();
 
-    // If all disks are nearly full, only one that is fuller than the others is spared.
-    // A broker is relieved of replicas down to `relieved` percent, and counts as full from `margin` above that.
+    // A broker counts as full from `relieved + margin` percent on, and then gives replicas away down to `relieved`.
+    // If all disks are nearly full, both limits rise, so that only a broker that is fuller than the others does so.
     let available = described.iter().filter(|(broker, _)| broker.state == State::Available);
     let emptiest = available.filter_map(|(_, disks)| Some(disks.as_ref()?.sum().used_percent())).min().unwrap_or(0);
     let margin = FULL_PERCENT - RELIEVED_PERCENT;
@@ -97,7 +106,7 @@ fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
     partition.reassignment.iter().flat_map(|moving| &moving.adding)
 }
 
-/// The disks that take new replicas; `None` if the broker does not report them.
+/// The disks that take new replicas. `None` if the broker reports no directories, or not the size of one of these.
 fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
     let mut disks = Vec::new();
     for (path, directory) in &broker.directories {
@@ -215,6 +224,7 @@ pub fn offer_drains(findings: &mut [Finding], snapshot: &Snapshot) {
 
 /// The command that drains a broker, or `None` if it would be rejected or would move nothing.
 fn drain_command(snapshot: &Snapshot, id: NodeId) -> Option<String> {
+    // Without a description of the quorum, no command is offered, because its flag depends on the voters.
     let voters = snapshot.voters.as_ref()?;
     // Hidden partitions are those that the caller may not describe. A drain would leave them behind.
     if snapshot.hidden_partitions > 0 || stuck(snapshot).is_some() {
@@ -245,12 +255,15 @@ pub fn explain(obstacles: Obstacles, brokers: &[plan::Broker], size: fn(u64) -> 
         .collect()
 }
 
+/// The finding for one reason why no plan exists. `brokers` is the planner's input, and `size` formats bytes.
 fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> String) -> Finding {
     match obstacle {
+        // Only a rebalance has this obstacle. A drain can move replicas off a broker that is down.
         Obstacle::BrokerDown(id) => Finding::error("broker-down", format!("broker {id} is down"))
             .cause("a rebalance needs every broker that holds a replica")
             .remedy("start it; if it is lost for good, `vltava cluster health` shows how to replace it")
             .nodes([id]),
+        // The plan would keep a replica on a broker that is down, for example one that the drain does not name.
         Obstacle::KeepsLostReplica(id) => Finding::error("broker-down", format!("broker {id} is down too"))
             .cause("a move completes only when all the partition's replicas are in the ISR")
             .remedy("start it; if it is lost for good, name both brokers in one drain")
@@ -273,6 +286,8 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .cause("only brokers in racks that have a replica already could take these partitions")
             .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
         Obstacle::NoSpace(id) => {
+            // `free` is what the plan may use on all the broker's disks together, and `disk` on the best one. The
+            // broker's "share" in the message is the replicas that the plan would give it.
             let (free, disk) = brokers
                 .iter()
                 .find(|broker| broker.id == id)

@@ -14,8 +14,11 @@ use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 /// The time over which a write rate is estimated.
 const ESTIMATED_SECONDS: u64 = 3_600;
 
-/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero, and a
-/// recording client gets a note about estimates. The same request returns the brokers that the balancer drains, which a plan must not fill.
+/// Adds each partition's bytes written and served per second to a snapshot that has the log directories. Rates that
+/// cannot be read stay zero. Estimates and gaps are noted in `admin.unknowns()`, which a command shows with its result.
+///
+/// It also sets `snapshot.draining`: the brokers that the cluster's automatic replica balancer is emptying, and that a
+/// reassignment plan therefore must not fill.
 pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let query = ActivityQuery {
         // `for_plan` lists every replica that has had traffic, and not only those that serve clients now.
@@ -23,7 +26,8 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
         balancer: true,
         ..ActivityQuery::default()
     };
-    // The closure recognizes the report of a broker whose version knows the query.
+    // The closure recognizes the report of a broker whose version knows the query. If the brokers cannot be listed,
+    // there is no report, and all rates are estimated below.
     let reports = activity::ask_all(admin, &query, |report| report.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
     let statuses = reports.of_brokers.values().filter_map(|broker| broker.balancer.as_ref());
@@ -34,8 +38,11 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
         admin.unknowns().note(format!("broker {id} is down or unreachable, so its sizes and traffic are unknown"));
     }
 
-    // The leader may have changed, so the observations of all replicas add up to the partition's bytes written and
-    // served.
+    let loads = reports.of_brokers.iter().filter_map(|(id, broker)| Some((*id, broker.load.as_ref()?)));
+    snapshot.rack_reads = loads.map(|(id, load)| (id, load.rack_reads)).collect();
+
+    // A `Mean` is a number of bytes with the time in which they were observed. The leader may have changed, so the
+    // observations of all replicas add up to the partition's bytes written and served.
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
     for replica in reports.of_brokers.into_values().flat_map(|broker| broker.load).flat_map(|load| load.replicas) {
         let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();
@@ -47,6 +54,7 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     // The rest estimates the partitions whose leaders have reported nothing. An empty one has no traffic.
     let is_unreported =
         |partition: &&Partition| partition.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
+    // `size_of` is the size of the partition's largest replica in the snapshot's log directories.
     let sizes = snapshot
         .partitions
         .iter()
@@ -73,6 +81,7 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let recent = offsets(admin, &sizes, since).await;
     let ends = offsets(admin, &sizes, OffsetSpec::Latest).await;
     for (key, size) in sizes {
+        // A partition without a record in the last hour has no `recent` offset, so it gets no estimate.
         if let (Some(&start), Some(&recent), Some(&end)) = (starts.get(&key), recent.get(&key), ends.get(&key)) {
             // The estimate stands for both the written and the served bytes.
             snapshot.rates.insert(key, [estimate(size, start, recent, end); 2]);

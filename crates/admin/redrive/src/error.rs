@@ -61,6 +61,7 @@ impl Error {
     pub fn is_missing(&self) -> bool {
         match self {
             Error::NoSource | Error::NoOriginal { .. } | Error::ForeignTopic(_) => true,
+            // The topic rejects this one record as too large or invalid, and may accept others.
             Error::Send(error) => crate::sender::is_about_record(error),
             _ => false,
         }

@@ -36,12 +36,12 @@ impl<'r> Letter<'r> {
         self.header("__dlq.errors.delivery.count")?.parse().ok()
     }
 
-    /// Why it is not delivered again.
+    /// Why the record is not delivered again.
     pub fn message(self) -> Option<&'r str> {
         self.header("__dlq.errors.message")
     }
 
-    /// Why the letter has no copy although the group asks for one: `too-large` or `unreadable`.
+    /// Why the letter has no copy of the record although its group enables copies: `too-large` or `unreadable`.
     pub fn omitted(self) -> Option<&'r str> {
         self.header("vltava.dlq.omitted")
     }
@@ -67,6 +67,8 @@ impl<'r> Letter<'r> {
     /// Checks that the record at the letter's offset, in the topic with this id, is its original.
     /// A letter with neither a topic id nor a copy proves nothing, and passes only with `allow_unverified`.
     pub fn verify(self, found: &ConsumerRecord, topic_id: Uuid, allow_unverified: bool) -> Result<(), Mismatch> {
+        // A recreated topic and an unclean leader reuse offsets, so Vltava's brokers add these two headers to identify
+        // the original. Apache Kafka's letters lack them.
         let expected_id = self.header("vltava.dlq.topic.id");
         let expected_epoch = self.header("vltava.dlq.leader.epoch").and_then(|text| text.parse::<i32>().ok());
         let copy = self.copy();

@@ -1,4 +1,5 @@
-//! Which dead letters are still to be sent.
+//! Which dead letters a redrive has still to send. A dead letter stands for a record that a share group has given up
+//! on (KIP-1191), and a redrive sends that record to its partition again.
 //!
 //! The committed offset is the first such letter. Records are sent several at a time, so later ones may be stored when
 //! one fails. The offset's metadata lists those, as `sent:OFFSET:BITS` with four offsets for each hexadecimal digit.
@@ -14,7 +15,8 @@ use vltava_client::{Admin, CommittedOffset};
 use crate::Error;
 use crate::reader::Reader;
 
-/// The offsets between two commits. Their bits take a quarter of the default `offset.metadata.max.bytes`.
+/// The maximum number of offsets between two commits. Their bits take a quarter of the default
+/// `offset.metadata.max.bytes`.
 pub(crate) const MAX_SPAN: Offset = 4_000;
 
 /// The dead letters of one partition that no redrive has handled. Other groups' letters are among them.
@@ -37,6 +39,7 @@ pub fn progress_group(group: &str) -> String {
 /// A letter is handled once a redrive has sent or skipped it.
 pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pending>, Error> {
     let described = admin.describe_topics([topic]).await.remove(topic).transpose();
+    // `Error::of_topic` and `Error::of_call` take the ACL that the call needs, to name it if access is denied.
     let described = described.map_err(|error| Error::of_topic(format!("topic {topic}"), error, Read, topic))?;
     let numbers = described.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.partition);
     let mut partitions: Vec<_> = numbers.map(|number| TopicPartition::new(topic, number)).collect();
@@ -54,7 +57,8 @@ pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pend
         let stored =
             reader.offsets(&partition).await.map_err(|error| Error::of_topic(&partition, error, Read, topic))?;
         let next = committed.remove(&partition).transpose().map_err(failed)?.flatten();
-        // A committed offset beyond the log's end is not about this log, so the redrive starts at the beginning.
+        // `stored` is the log's range of offsets. A committed offset beyond its end cannot be a position in this log,
+        // so the redrive starts at the log start offset.
         let next = next.filter(|next| next.offset <= stored.end);
         let start = next.as_ref().map_or(stored.start, |next| next.offset.max(stored.start));
         // Retention may have moved the start past some of the listed letters.

@@ -52,7 +52,8 @@ impl Reader {
             .ok_or(AdminError::Unanswered("list_offsets"))
     }
 
-    /// The first committed record in the range. `None` only if the log shows that there is none.
+    /// The first record in the range that a `read_committed` consumer sees. `None` only if the log shows that there is
+    /// none. If fetches return nothing within the admin client's timeout, it fails with `Unreadable`.
     pub(crate) async fn first(
         &mut self,
         partition: &TopicPartition,
@@ -60,8 +61,8 @@ impl Reader {
     ) -> Result<Option<ConsumerRecord>, Error> {
         let deadline = Instant::now() + self.admin.timeout();
         while !range.is_empty() {
-            // A cached response serves only an offset that it has not yet passed. Otherwise the partition is fetched
-            // again.
+            // A cached response is an iterator, and `next_offset` is its position. It cannot go back, so an earlier
+            // offset needs another fetch.
             if let Some(records) =
                 self.fetched.get_mut(partition).filter(|records| records.next_offset() <= range.start)
             {
@@ -80,6 +81,7 @@ impl Reader {
                 match self.fetch(partition, &mut range).await {
                     // A deleted topic has no record.
                     Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => break,
+                    // `of_topic` turns an authorization error into one that names the missing ACL.
                     result => result
                         .map_err(|error| Error::of_topic(partition, error, AclOperation::Read, &partition.topic))?,
                 }
@@ -101,6 +103,7 @@ impl Reader {
                 self.fetched.insert(partition.clone(), records);
             }
             Some(Err(error)) if error.code() != Some(ErrorCode::OffsetOutOfRange) => return Err(error),
+            // The response is empty or missing, or the offset is out of range.
             _ => {
                 let stored = self.offsets(partition).await?;
                 *range = range.start.max(stored.start)..range.end.min(stored.end);

@@ -107,7 +107,7 @@ pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<Stri
     Ok(Some(topic).filter(|topic| !topic.is_empty()))
 }
 
-/// Runs a redrive. `on_skip` gets the cause for each letter that [`Options::skip_missing`] passes.
+/// Runs a redrive. `on_skip` gets the cause for each letter that [`Options::skip_missing`] skips.
 ///
 /// The producer's `max.request.size` and `buffer.memory` should be [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
 pub async fn run(
@@ -134,7 +134,9 @@ pub async fn run(
         left: options.count.unwrap_or(u64::MAX),
         outcome: Outcome::default(),
     };
-    // The ends are fixed first, so that a record that fails again waits for the next run.
+    // `pending` returns, for each partition, the range of offsets that is left to read, and the letters in that range
+    // that an earlier run has handled. The ends are fixed first, so that a record that fails again waits for the next
+    // run.
     for mut pending in pending(admin, &options.group, &topic).await? {
         if let Err((offset, error)) = run.partition(&mut pending).await {
             run.outcome.stops.push(Stop { partition: pending.partition, offset, error });
@@ -188,6 +190,7 @@ impl Run<'_> {
         let end = pending.offsets.end.min(pending.offsets.start.saturating_add(MAX_SPAN));
         let mut bytes = 0;
         while self.left > 0 && self.in_flight.len() < MAX_ROUND_RECORDS && bytes < MAX_ROUND_BYTES {
+            // `first` returns the first committed record in the range, or `None` if the range has none.
             let Some(letter) = self.letters.first(&pending.partition, pending.offsets.start..end).await? else {
                 pending.offsets.start = end;
                 break;
@@ -211,9 +214,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Queues a letter's original, or its copy if the options allow that.
-    /// Returns the size of the record.
-    /// The size is 0 if the run has sent the original already.
+    /// Queues a letter's original, or its copy if the options allow that, for the partition that the original was in.
+    /// Returns the size of the record, or 0 if the run has sent the original already.
     async fn send(&mut self, letter: ConsumerRecord) -> Result<usize, Error> {
         let (target, offset) = Letter(&letter).source().ok_or(Error::NoSource)?;
         let position = letter.offset;
@@ -221,6 +223,7 @@ impl Run<'_> {
             match (self.original(Letter(&letter), &target, offset).await?, Letter(&letter).copy()) {
                 (Ok(original), _) => (original, true),
                 (Err(_), Some((key, value))) if self.options.use_copies => {
+                    // The letter's other headers describe the failed delivery, and do not belong to the record.
                     let mut copy = ConsumerRecord { key, value, offset, ..letter };
                     copy.headers.retain(|header| SCHEMA_HEADERS.iter().any(|name| header.key == *name));
                     (copy, false)
@@ -231,6 +234,7 @@ impl Run<'_> {
             };
 
         self.check_target(&target.topic).await?;
+        // Forgetting the originals bounds the memory. At worst, a letter that was written twice is sent twice.
         if self.seen.len() >= MAX_REMEMBERED {
             self.seen.clear();
         }
@@ -239,6 +243,8 @@ impl Run<'_> {
             return Ok(0);
         }
 
+        // `begin` passes the record to the producer, and does not wait for the acknowledgement. An error that concerns
+        // only this record stays in `begun`, because `finish` retries a record that is too large or invalid.
         let begun = match self.options.execute {
             true => Some(self.sender.begin(&target, &record).await),
             false => None,
@@ -246,8 +252,7 @@ impl Run<'_> {
         if let Some(Err(error)) = &begun
             && !sender::is_about_record(error)
         {
-            // The error is not about this record, so the round ends. Each further record would wait for
-            // `max.block.ms` too.
+            // The error affects all records, so the round ends. Each further record could wait for `max.block.ms` too.
             self.seen.remove(&(target, offset));
             return Err(error.clone().into());
         }
@@ -269,6 +274,7 @@ impl Run<'_> {
         let Some(found) = self.originals.first(source, offset..offset + 1).await? else {
             return Ok(Err(Mismatch::Deleted));
         };
+        // If an ACL is missing, `of_topic` makes the error name the operation `Read` and the topic.
         let topic_id = self
             .originals
             .topic_id(&source.topic)
@@ -277,7 +283,7 @@ impl Run<'_> {
         let allow_unverified = self.options.allow_unverified;
         let mut verified = letter.verify(&found, topic_id, allow_unverified);
         if matches!(verified, Err(Mismatch::Recreated)) {
-            // A mirror keeps the offsets and the leader epochs, but its topic has another id.
+            // The letter names another topic id. A mirror changes the id, but keeps the offsets and leader epochs.
             let ids = self.former_ids(&source.topic).await?.split(',').filter_map(|id| id.parse().ok());
             let mut results = ids.map(|id| letter.verify(&found, id, allow_unverified));
             verified = results.find(|result| !matches!(result, Err(Mismatch::Recreated))).unwrap_or(verified);
@@ -299,7 +305,8 @@ impl Run<'_> {
         Ok(&self.former_ids[topic])
     }
 
-    /// Returns the error, unless the options pass such a letter.
+    /// Counts the letter as skipped if `skip_missing` is set and the error means that its record cannot be restored.
+    /// Otherwise it returns the error.
     fn skip(&mut self, error: Error) -> Result<(), Error> {
         if !self.options.skip_missing || !error.is_missing() {
             return Err(error);
@@ -334,7 +341,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Stores a partition's progress as an offset of the progress group. A dry run stores nothing.
+    /// Stores a partition's progress as a committed offset of the progress group, which is a consumer group named
+    /// after the share group. The offset's metadata lists the handled letters after it. A dry run stores nothing.
     async fn commit(&mut self, pending: &Pending) -> Result<(), Error> {
         if !self.options.execute {
             return Ok(());

@@ -7,7 +7,8 @@ use vltava_client::{
 
 use crate::Error;
 
-/// The producer's size limits. The topic's own limit decides whether a record fits.
+/// The value for the producer's `max.request.size` and `buffer.memory`. It is so high that the topic's own limit
+/// decides whether a record fits.
 pub const MAX_RECORD_BYTES: usize = 128 << 20;
 /// A broker closes the connection after a request above `socket.request.max.bytes`, so a larger record is compressed.
 const MAX_UNCOMPRESSED_BYTES: usize = 64 << 20;
@@ -63,6 +64,7 @@ impl Sender {
     }
 
     /// Waits until the record is stored. It is sent again only after an error that shows that it was not.
+    /// `begun` is the result of `begin` for the same record.
     pub(crate) async fn finish(
         &mut self,
         target: &TopicPartition,
@@ -71,9 +73,10 @@ impl Sender {
     ) -> Result<(), Error> {
         let mut result = confirm(begun).await;
         if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidRecord)) {
-            // One invalid record fails its whole batch, so this one may be valid, and is sent again.
+            // One invalid record fails its whole batch, so this one may be valid. It gets one more attempt.
             result = confirm(self.begin(target, record).await).await;
         }
+        // The codecs are tried in order while the record is too large. If none helps, the last error is returned.
         for (index, (compression, zstd_level)) in CODECS.into_iter().enumerate() {
             if !result.as_ref().is_err_and(is_too_large) {
                 break;
@@ -97,7 +100,7 @@ async fn confirm(begun: Result<Delivery, SendError>) -> Result<(), SendError> {
     begun?.await.map(drop)
 }
 
-/// The record's header names must be UTF-8.
+/// Queues a copy of the record. The caller has checked that its header names are UTF-8, which the producer requires.
 async fn queue(producer: &Producer, target: &TopicPartition, record: &ConsumerRecord) -> Result<Delivery, SendError> {
     let headers: Vec<_> = record
         .headers

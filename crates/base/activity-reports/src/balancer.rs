@@ -1,4 +1,5 @@
-//! What brokers and the balancer in the active controller tell each other, as JSON.
+//! What brokers and the balancer in the active controller tell each other, as JSON. The balancer reassigns partitions
+//! by itself, for example to even out the brokers' traffic or to drain a broker.
 
 use std::time::Duration;
 
@@ -26,9 +27,9 @@ pub struct Status {
     pub is_enabled: bool,
     /// Whether the fields from `moves` on are the result of a round.
     pub is_known: bool,
-    /// A node has no balancer, so nothing starts.
+    /// A node of the cluster does not support the balancer, so no move starts.
     pub is_resting: bool,
-    /// It has had a blocking wait for five minutes.
+    /// Each round of the last five minutes (by default) has had a wait with `is_blocking`.
     pub is_blocked: bool,
     /// `vltava.balancer.drain`. It has no effect while the balancer is off.
     pub draining: Vec<NodeId>,
@@ -81,7 +82,7 @@ impl Status {
         self.figures.iter().any(|broker| broker.id == id && broker.replicas == 0)
     }
 
-    /// `off`, `moving`, `waiting` or `idle`.
+    /// The state as one word. Queued moves count as `moving`, and a wait shows only if there is no move at all.
     pub fn state(&self) -> &'static str {
         if !self.is_enabled {
             "off"
@@ -182,7 +183,7 @@ pub fn remaining_ms(missing_bytes: u64, bytes_per_second: u64) -> Option<u64> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Wait {
-    /// The reason of the moves that wait; `None` if it can concern any.
+    /// The `Moving::reason` of the moves that wait; `None` if it can concern any.
     pub reason: Option<String>,
     /// The brokers that these moves would take replicas from; empty if it can concern any.
     pub brokers: Vec<NodeId>,

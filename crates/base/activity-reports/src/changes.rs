@@ -56,7 +56,7 @@ pub mod action {
     pub const SET_OFFSETS: &str = "set-offsets";
     /// Partitions were given other replicas.
     pub const REASSIGN: &str = "reassign";
-    /// The beginning that the next two actions share.
+    /// The prefix of the next two actions.
     pub const ELECT: &str = "elect";
     /// Preferred leaders were elected.
     pub const ELECT_PREFERRED: &str = "elect-preferred";
@@ -100,7 +100,7 @@ const MAX_NAME_CHARS: usize = 512;
 const MAX_VALUE_CHARS: usize = 2_048;
 /// The limit on the keys and values before a change, and that on those after it.
 const MAX_VALUES_BYTES: usize = 16 << 10;
-/// More than a report of 1 MiB can have, unless its entries lack their fields.
+/// The limit on the entries of one report. A report of 1 MiB exceeds it only if its entries lack their fields.
 const MAX_REPORTED_CHANGES: usize = 8_192;
 
 /// Keys and their values. A key that is absent had or has no value.
@@ -178,7 +178,7 @@ pub struct Heartbeat {
     pub instance: u64,
     /// Counts the instance's heartbeats, so that each of its timeouts leaves a gap with another id.
     pub sequence: u64,
-    /// It stops, and all its reports have been accepted.
+    /// Whether the instance is stopping, and all its reports have been accepted.
     pub is_leaving: bool,
 }
 
@@ -233,7 +233,7 @@ impl Change {
         }
     }
 
-    /// Adds a key that a request sets or removes, also without a difference: the node's metadata may be out of date.
+    /// Adds a key that a request sets or removes, even if both values are equal: the node's metadata may be stale.
     pub fn set_requested(&mut self, key: &str, before: Option<String>, after: Option<String>) {
         // A removal must leave its key in one of the maps, so an unknown earlier value gets a placeholder.
         let before = before.or_else(|| after.is_none().then(|| NOT_SET.to_owned()));
@@ -256,7 +256,7 @@ impl Change {
             .map(|key| (key, self.before.get(key).map(String::as_str), self.after.get(key).map(String::as_str)))
     }
 
-    /// Shortens what a client has chosen, and marks each cut, so that every change fits into a batch.
+    /// Truncates the texts that a client has chosen, with an ellipsis, so that every change fits into a batch.
     pub fn shorten(&mut self) {
         let texts = [&mut self.user, &mut self.address, &mut self.client, &mut self.action, &mut self.name];
         for text in texts.into_iter().chain(self.topic.as_mut()).chain(self.claimed_user.as_mut()) {
@@ -327,14 +327,15 @@ pub struct ChangeQuery {
 }
 
 impl ChangeQuery {
-    /// Whether the caller wants this change.
+    /// Whether the caller wants this change. It ignores `before_offset` and `limit`, which bound the broker's search.
     pub fn matches(&self, change: &Change) -> bool {
+        // A gap stands for changes before its own time, so one that is older than `since_ms` can hide no match.
         if self.since_ms.is_some_and(|since_ms| change.at_ms < since_ms) {
             return false;
         }
 
         // A change also concerns resources other than its own: the topics of a group's offsets, the topic of an ACL,
-        // and the resources that a sum counts.
+        // and the resources in the keys of a sum, which is an entry that counts omitted requests.
         let is_resource = |kind: &str, name: &str| {
             self.kind.as_ref().is_none_or(|wanted| wanted == kind)
                 && self.name.as_ref().is_none_or(|wanted| is_name(wanted, name))

@@ -24,6 +24,9 @@ pub struct Load {
     pub bytes: u64,
     /// Bytes per second that its leaders have appended and that consumers have fetched, in the last 10 to 20 seconds.
     pub rates: [f32; 2],
+    /// The mean bytes per second that consumers fetch from it because it is in their rack. Earlier versions report 0,
+    /// and count them in [`ReplicaLoad::served`].
+    pub rack_reads: u64,
     /// Its online log directories.
     pub directories: Vec<Directory>,
     /// Its `log.segment.delete.delay.ms`: for this long, a replica that has left still uses disk space. Earlier versions
@@ -73,7 +76,7 @@ pub struct ReplicaLoad {
     pub rates: [f32; 2],
     /// What it has appended while it was in the ISR.
     pub written: Mean,
-    /// What consumers have fetched from it, and for how long it has led.
+    /// What consumers have fetched from it because it has led, and for how long it has.
     pub served: Mean,
 }
 

@@ -28,7 +28,7 @@ pub struct ActivityQuery {
     pub client_list: Option<ClientQuery>,
     /// The writers and readers of topics.
     pub usage: Option<UsageQuery>,
-    /// A page of the history of changes. Only the leader of its topic has one.
+    /// A page of the history of changes. Only the leader of the topic that stores the history returns one.
     pub changes: Option<ChangeQuery>,
     /// The oldest unread records behind offsets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -42,10 +42,10 @@ pub struct ActivityQuery {
     /// The number of this principal's delegation tokens, also of hidden ones. It needs Describe on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens_of: Option<String>,
-    /// From a service that may report changes.
+    /// Shows that a service which reports changes is running. If these stop, the brokers mark a gap in the history.
     #[serde(rename = "presence", skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Heartbeat>,
-    /// From a broker that stops. It needs ClusterAction.
+    /// What a broker that stops knows about the last use of topics. It needs ClusterAction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handover: Option<UsageHandover>,
 }

@@ -11,7 +11,7 @@ use types::{Str, TimestampMs, Uuid};
 /// How far a history reaches back.
 pub const DAY_MS: i64 = DAY_SECONDS as i64 * 1_000;
 const DAY_SECONDS: u32 = 86_400;
-/// Up to an age in seconds, the step in seconds.
+/// Pairs of an age and a step, both in seconds. A point gets the step of the first age that it does not exceed.
 const STEPS: [(u32, u32); 3] = [(600, 10), (3_600, 60), (u32::MAX, 300)];
 /// With steps that have doubled this often, a series has only a few points.
 const MAX_DOUBLINGS: u32 = 10;
@@ -49,7 +49,7 @@ impl Axis {
     }
 }
 
-/// Its values hold until the next point starts. NaN means that they are unknown.
+/// Values that hold until the next point starts. NaN means that they are unknown.
 #[derive(Clone, Copy, Debug)]
 struct Point {
     /// In seconds since 1970, like all points in time of type `u32` in this file.
@@ -117,15 +117,15 @@ impl Series {
         self.points.extend(kept);
     }
 
-    /// Adds the time-weighted mean of each step of the axis to its element of `line`. An element stays unchanged if the
-    /// series has no known value in that step.
+    /// Adds the time-weighted mean of each step of the axis to its element of `line`, so that several series can be
+    /// summed in one line. An element stays unchanged if the series has no known value in that step.
     fn add_to(&self, line: &mut [Option<Values>], axis: Axis, now_ms: TimestampMs) {
         let millis = |point: &Point| i64::from(point.start) * 1_000;
         // The index of the point that holds at the start of the current step.
         let mut first = 0;
         for (index, sum) in line.iter_mut().enumerate() {
             let from = axis.time_ms(index);
-            // The last point holds only until now, so future steps stay unknown.
+            // `to` is exclusive. The last point holds only up to and including `now_ms`, so future steps stay unknown.
             let to = axis.time_ms(index + 1).min(now_ms + 1);
             while self.points.get(first + 1).is_some_and(|next| millis(next) <= from) {
                 first += 1;

@@ -1,5 +1,6 @@
-//! The Prometheus alert rules, from the table. One cause is one alert, however many nodes report it: a rule omits what
-//! [`judgement`] calls an effect, as long as the alert of its cause is pending or firing.
+//! The Prometheus alert rules, from the table of conditions, which are the problems that Vltava detects. One cause is
+//! one alert, however many nodes report it. An effect is a problem that other problems explain, as [`judgement`]
+//! decides. A rule omits an effect as long as the alert of its cause is pending or firing.
 //!
 //! `recording_rules.yaml` has what the alerts share, so each alert is a short expression over its series.
 //! interop/manual/test_alerts.py runs the rules in `promtool`.
@@ -99,17 +100,20 @@ pub fn alert_rules() -> String {
     text + &node_down().to_yaml() + &group_lagging().to_yaml()
 }
 
-/// Builds the alert for one kind of condition. Returns `None` if the metrics do not show it.
+/// Builds the alert for one kind of condition. Returns `None` for a `Source::Cluster` without a PromQL expression,
+/// because the metrics do not show that condition.
 fn rule(kind: &Kind) -> Option<Rule> {
     let name = kind.name;
     let meaning = without_links(kind.meaning.trim());
     let (expression, summary, remedy, details) = match kind.source {
-        // A check of the whole cluster brings its own PromQL expression. The alert shows its remedy up to the first
-        // clause that needs a value other than `{node}`.
+        // No process raises this condition: `cluster health` finds it in the state of the whole cluster. So the table
+        // supplies the expression. The alert shows the remedy up to the first clause that needs a value other than
+        // `{node}`.
         Source::Cluster(expression) => {
             let remedy = plain_clauses(kind.remedy, &["node"]);
             (expression?.to_owned(), filled(&capitalized(kind.problem)), filled(&remedy), HEALTH.to_owned())
         }
+        // A broker, a controller or a service such as the Schema Registry raises this condition.
         Source::Node | Source::Service => {
             // A condition is shared if the reports of all nodes are one problem, which then gets one alert.
             let problem = match judgement::is_shared(name) {
@@ -143,7 +147,8 @@ fn raised(kind: &Kind) -> String {
     }
 
     let series = |more: &str| format!("instance:vltava_problem:unexplained{{name=\"{name}\"{more}}}");
-    // A node's judgement is for a whole check, of which only some subjects may be about a broker that is down.
+    // A node calls this condition an effect only as a whole, but only some of its subjects may be about a broker that
+    // is down. So the rule omits those itself.
     if name == table::logs::LEADER_UNREACHABLE.name {
         return series("") + "\nunless on ($CLUSTER, broker) broker:vltava_down:max";
     }

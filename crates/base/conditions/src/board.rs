@@ -23,7 +23,7 @@ use crate::{Active, Condition, Kind, Raiser, Rejected, Report, Retry, Severity, 
 pub const MAX_PER_NAME: usize = 1_000;
 /// The log lines for one name in a minute.
 const LINES_PER_MINUTE: u32 = 20;
-/// A disk that is a cache is repaired all the time.
+/// The same for repairs. It is low because each eviction from a disk that caches remote segments counts as a repair.
 const REPAIR_LINES_PER_MINUTE: u32 = 3;
 
 /// The conditions of a process. Clones share them.
@@ -34,7 +34,9 @@ pub struct Conditions(Arc<Board>);
 struct Board {
     clock: Clock,
     random: Random,
+    /// The process's own conditions.
     state: Mutex<State>,
+    /// The conditions that services have reported to this process. A report expires unless the service repeats it.
     reports: Mutex<Reports>,
     /// The log lines that the next tick writes.
     deferred: Mutex<Vec<Line>>,
@@ -54,6 +56,7 @@ struct State {
 #[derive(Debug, Default)]
 struct OfName {
     entries: BTreeMap<Subject, Entry>,
+    /// The number of conditions that are only counted, because `entries` has reached `MAX_PER_NAME`.
     unlisted: usize,
     lines: Arc<RateLimitedLog>,
 }
@@ -170,7 +173,7 @@ impl Conditions {
         Raiser::new(self.clone(), Conditions::write)
     }
 
-    /// The same for a thread that must never wait for a disk. The next tick writes its log lines.
+    /// A raiser for a thread that must never wait for a disk. The next tick writes its log lines.
     pub fn non_blocking_raiser(&self) -> Raiser {
         Raiser::new(self.clone(), |conditions, lines| {
             let mut deferred = conditions.0.deferred.lock();
@@ -254,22 +257,26 @@ impl Conditions {
         self.0.reports.lock().accept(report, self.0.clock.monotonic())
     }
 
-    /// Prints one series for each name that this process can have, and a start time and the problems for each that it has.
+    /// Prints the metrics: a count for each kind of condition that this process can raise, and for each kind that is
+    /// raised, its start time and its problems.
     pub fn print(&self, page: &mut Page) {
         let no_cluster_findings = Vec::new();
         self.print_with(no_cluster_findings, page);
     }
 
-    /// The same for a node, whose judgement also covers what it knows of the cluster.
-    /// `findings` are the results of the node's health checks. The judgement groups all findings by cause, so that the
-    /// metrics can tell a problem from its effects.
+    /// Prints the same metrics for a node, together with `findings`, the results of its health checks. A finding
+    /// describes one problem: `check` is the name of its kind, and `nodes` are the nodes that cause it. The module
+    /// `judgement` groups all findings by cause, so that the metrics can tell a problem from its effects.
     pub fn print_with(&self, mut findings: Vec<Finding>, page: &mut Page) {
-        // A check knows more about the impact on clients than the row of the same condition. So its finding replaces
-        // the raised one.
+        // The announced conditions become findings too. A check knows more about the impact on clients than the row in
+        // `table` does, so its finding replaces the raised one.
         let mut raised = finding::findings(self.announced());
         raised.retain(|own| !findings.iter().any(|check| check.check == own.check && check.nodes == own.nodes));
         findings.extend(raised);
+        // This prints a gauge for each check that has found a cause, and marks the checks that have found only effects.
         judgement::print(&findings, page);
+        // For each finding that is an effect, by its name and problem text, this has the names of the checks that
+        // explain it.
         let causes = judgement::causes_by_problem(&findings);
         let causes_of = |name: &str, problem: &str| causes.get(&(name, problem)).cloned().unwrap_or_default();
 
@@ -281,6 +288,7 @@ impl Conditions {
             *sum += count;
             *first_ms = since_ms.min(*first_ms);
         };
+        // For each name, `Problems` counts the conditions by their problem text, and prints a gauge for each text.
         let mut problems: BTreeMap<&str, Problems> = BTreeMap::new();
         let state = self.0.state.lock();
         for (name, of_name) in &state.names {
@@ -295,7 +303,8 @@ impl Conditions {
         }
 
         let is_node = state.node.is_some();
-        // A counter for each kind that this process can repair by itself.
+        // A counter for each kind that has an automatic repair. A kind's `source` says whether nodes or services raise
+        // it. A service prints only the kinds of services.
         for kind in table::all().filter(|kind| (is_node || kind.source == Source::Service) && !kind.repair.is_empty()) {
             let count = state.repairs.get(kind.name).map_or(0, |(count, _)| *count);
             page.counter("vltava_repairs_total", &[("name", kind.name)], count);
@@ -309,7 +318,8 @@ impl Conditions {
             problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone(), causes);
         }
 
-        // A kind that this process can raise has its series even while the count is 0.
+        // A kind has its series even while the count is 0. A node also prints the kinds of services, which report to
+        // it.
         for kind in table::all().filter(|kind| kind.source == Source::Service || kind.source == Source::Node && is_node)
         {
             let labels = [("name", kind.name), ("severity", kind.severity.name())];
@@ -354,6 +364,7 @@ impl Conditions {
         });
         // A raiser counts as one holder, however often it updates the condition.
         entry.holders += usize::from(held != Some(Held::Listed));
+        // The raiser sets `since_ms` if the condition began before it was raised.
         entry.since_ms = condition.since_ms.unwrap_or(entry.since_ms);
         entry.condition = condition;
         let begins = entry.due.take_if(|due| is_urgent || *due <= now).is_some();

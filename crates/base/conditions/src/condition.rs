@@ -1,4 +1,7 @@
-//! `Condition`, which a component raises, and `Active`, the rendered form that readers get.
+//! `Condition`, a problem that a component raises, and `Active`, the rendered form that clients get.
+//!
+//! The *row* of a condition is its `Kind`: the static definition with its name, its severity, and the templates of its
+//! problem and its remedy.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -11,9 +14,9 @@ use crate::{Kind, Owner, Severity, template};
 /// A longer cause is truncated.
 const MAX_CAUSE_BYTES: usize = 1_024;
 
-/// The value that names the topic for which a task waits.
+/// The key in `values` that names the topic for which a task waits.
 pub(crate) const INPUT: &str = "input";
-/// The value that marks a condition whose cause is a failed request to the object store.
+/// The key in `values` that marks a condition whose cause is a failed request to the object store.
 pub(crate) const WAITS_FOR_STORE: &str = "waits_for_store";
 
 /// What a condition is about. The name and the subject identify a condition within a process.
@@ -206,9 +209,14 @@ impl Condition {
         })
     }
 
-    /// The condition as readers get it. `reporter` has raised it, and `node` is its id if it is a node.
+    /// The condition as clients get it, with the placeholders of its problem and its remedy filled in. `reporter` names
+    /// the process that has raised it, and `node` is its id if it is a node. `since_ms` is the start time that the
+    /// caller has recorded, so `self.since_ms` is not read.
+    ///
+    /// `owner` stays `None`. A broker sets it for a condition that a service, such as Connect, has reported to it.
     pub fn describe(&self, reporter: &str, node: Option<NodeId>, since_ms: TimestampMs) -> Active {
         let values = |name: &str| self.value(name, reporter, node);
+        // `template::command` takes the first text in backticks from the remedy, and is empty if there is none.
         Active {
             name: self.kind.name.to_owned(),
             severity: self.kind.severity,

@@ -64,12 +64,11 @@ impl DiskUse {
         if self.eviction == Eviction::Working { self.stored_bytes } else { 0 }
     }
 
-    /// Adds the figures to the cause of a condition.
+    /// Adds the figures to `cause`, the text that explains a condition (a problem that a broker reports).
     /// Eviction deletes the local copy of a segment that the object store has.
     pub fn explain(&self, cause: &str) -> String {
         let mut cause = cause.to_owned();
-        // Only a large share of other data is worth naming.
-        // A small part of each disk is not in partitions.
+        // Some of each disk is always outside the partitions, so only a large fraction is worth naming.
         if self.other_bytes > self.total_bytes / 4 {
             cause += &format!("; {} of the disk are not in the broker's partitions", format_size(self.other_bytes));
         }
@@ -95,7 +94,7 @@ impl DiskUse {
         let parts = [self.stored_bytes, self.uploading_bytes, self.active_bytes, self.deleted_bytes];
         let freeable_bytes = parts.into_iter().fold(0, u64::saturating_add);
         match self.eviction {
-            // Even without any partition, the disk would stay close to `disk-low`.
+            // Even without any partition, the disk would stay close to `disk-low`, the condition of a nearly full disk.
             _ if self.other_bytes > self.total_bytes - self.total_bytes / 8 => REMOVE_OTHER_FILES,
             Eviction::NoStore => WITHOUT_STORE,
             // This remedy starts with repairing the object store.

@@ -1,4 +1,6 @@
 //! `Finding`: the result of a health check, or a summary of several conditions with the same problem.
+//!
+//! A *condition* is a problem that a node or a service has raised itself. `table` describes each kind of condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +21,11 @@ pub struct Finding {
     pub check: &'static str,
     /// The description of the problem.
     pub problem: String,
-    /// The cause.
+    /// Why the problem has arisen.
     pub cause: String,
-    /// The remedy.
+    /// What the operator should do. Commands stand between backticks.
     pub remedy: String,
-    /// The impact on clients. A check that knows more replaces the value of its row.
+    /// The impact on clients. It starts as the value in `table`, which a check that knows more replaces.
     pub clients: ClientImpact,
     /// The nodes that cause it.
     pub nodes: Vec<NodeId>,
@@ -47,7 +49,7 @@ impl Finding {
         Finding { severity, check, problem: problem.into(), cause, remedy, clients, nodes, partitions, conditions }
     }
 
-    /// When it began, if a part has raised it.
+    /// When its oldest condition began.
     /// It is `None` for a check of the whole cluster, and for a condition whose start time is 0, which means unset.
     pub fn since_ms(&self) -> Option<TimestampMs> {
         self.conditions.first().map(|condition| condition.since_ms).filter(|since_ms| *since_ms > 0)
@@ -95,9 +97,10 @@ impl Finding {
 }
 
 /// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
+/// The conditions in `listing` must be ordered with the oldest first.
 pub fn findings(listing: Listing) -> Vec<Finding> {
-    // For each name, the number of conditions that the listing only counts. The first finding with that name takes
-    // them.
+    // For each name, the number of conditions that the brokers only count, because these exceed the size limit of a
+    // listing or the ACLs hide them. The first finding with that name takes them.
     let mut unlisted: BTreeMap<String, usize> =
         listing.unlisted.into_iter().map(|entry| (entry.name, entry.count)).collect();
     let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
@@ -109,7 +112,8 @@ pub fn findings(listing: Listing) -> Vec<Finding> {
         groups.into_iter().filter_map(|((name, _), group)| finding(group, unlisted.remove(&name).unwrap_or(0)));
     let mut findings: Vec<Finding> = findings.collect();
 
-    // The remaining names have no listed condition at all. `UNKNOWN` stands in for a kind of a later version.
+    // The remaining names have no listed condition at all, which is attributed to the ACLs. A subject is what a
+    // condition concerns, such as a topic or a group. `UNKNOWN` stands in for a kind that a later version has added.
     findings.extend(unlisted.into_iter().map(|(name, count)| {
         let kind = table::kind(&name).unwrap_or(&table::cluster::UNKNOWN);
         Finding::new(kind.severity, kind.name, format!("brokers report {name} for {count} subjects"))
@@ -131,6 +135,7 @@ fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
         remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
     }
 
+    // A condition whose subject is no node counts for the node that has reported it.
     let nodes: BTreeSet<NodeId> =
         conditions.iter().filter_map(|condition| condition.subject.node.or(condition.reporting_node)).collect();
     let partition =

@@ -73,6 +73,7 @@ enum Scope {
     Topic(&'static str),
     /// The processes that report it.
     Reporters,
+    /// The connectors that its conditions are about.
     Connectors,
     Mirrors,
     /// Its check. Each node reports the failure of something shared, and the first report represents all of them.
@@ -217,7 +218,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     let mut cause_of: Vec<usize> = (0..findings.len()).collect();
     // For each broken part, the cause behind it.
     let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
-    // Several causes can share an effect. It is listed under the first, but its clients notice each.
+    // Several causes can share an effect. It is listed only under the first, but its client impact counts for each.
     let mut impact_by_cause: Vec<(usize, ClientImpact)> = Vec::new();
 
     // The rules list causes before effects, so one pass is enough.
@@ -233,7 +234,8 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
             impact_by_cause.extend(causes.into_iter().flatten().map(|cause| (cause, finding.clients)));
             cause_of[index] = first_cause.unwrap_or(index);
 
-            // A report with a cause of its own says nothing about the reports of other nodes.
+            // A finding that another one explains says nothing about the reports of other nodes, so it breaks no
+            // shared scope.
             let scopes = breaks.iter().filter(|scope| !scope.is_shared() || first_cause.is_none());
             for part in scopes.flat_map(|scope| parts(finding, *scope)) {
                 broken.entry(part).or_insert(cause_of[index]);
@@ -265,8 +267,8 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     }
 
     for problem in &mut problems {
-        // If the cause affects clients only in a stated case, that case includes those of its effects. So it is
-        // the one to show, unless an effect affects clients unconditionally.
+        // `AffectedIf` has the text of the only case in which clients are affected. The cause's case includes those of
+        // its effects, so it is the one to show, unless an effect affects clients unconditionally.
         if let own @ ClientImpact::AffectedIf(_) = findings[problem.cause].clients
             && problem.clients != ClientImpact::Affected
         {
@@ -274,7 +276,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
         }
     }
 
-    // This is a stable sort, and `Severity::Error` sorts first.
+    // This is the stable `sort_by_key` with less generated code. `Severity::Error` sorts first.
     problems.shared_sort_by_key(|problem| problem.severity);
     problems
 }
@@ -284,6 +286,7 @@ impl Problem {
     /// more than another: a failed task has an error code, and its stall names the topic or the broker.
     pub fn effects_with_own_cause(&self, findings: &[Finding]) -> Vec<usize> {
         let cause = &findings[self.cause];
+        // `table::kind` returns the check's row in the table of conditions, whose `source` says what detects it.
         if table::kind(cause.check).is_none_or(|kind| kind.source != Source::Service) {
             return Vec::new();
         }
@@ -344,7 +347,8 @@ pub fn print(findings: &[Finding], page: &mut Page) {
     }
 }
 
-/// For the check and the problem of each finding that is an effect, the checks whose alerts cover it.
+/// Maps each finding that is an effect to the checks whose alerts cover it. The key is the finding's check and its
+/// description, `Finding::problem`.
 pub(crate) fn causes_by_problem(findings: &[Finding]) -> BTreeMap<(&str, &str), BTreeSet<&'static str>> {
     let mut causes: BTreeMap<(&str, &str), BTreeSet<&'static str>> = BTreeMap::new();
     for problem in group(findings) {

@@ -1,4 +1,5 @@
-//! `Kind`: one row of the table of conditions.
+//! `Kind`: one row of the table of conditions. A condition is a problem that a node, a service or `cluster health`
+//! raises (reports) until it has ended.
 
 use std::time::Duration;
 
@@ -96,7 +97,8 @@ pub struct Kind {
     pub usual_cause: &'static str,
     /// What to do. The first text in backticks is a whole command.
     pub remedy: &'static str,
-    /// The remedy has a way to continue before the cause is repaired, so it also applies where this is an effect.
+    /// The remedy has a way to continue before the cause is repaired, so it is also shown where this condition is
+    /// listed as the effect of another.
     pub has_stopgap: bool,
     /// Its own impact on clients, without that of its effects.
     pub clients: ClientImpact,

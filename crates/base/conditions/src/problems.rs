@@ -1,5 +1,9 @@
 //! The metric `vltava_condition_problem`, from which an alert takes its subject, and `vltava_explained_problem`, which
 //! marks those of its series that are effects.
+//!
+//! A *condition* is a fault that a node or a service raises. Its *kind* gives its name and severity, its *subject* is
+//! what it is about, such as a topic or a broker, and its *problem* is the text that describes it. An *effect* is a
+//! problem that another finding of the health check explains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +12,7 @@ use types::NodeId;
 
 use crate::{Kind, Subject, template};
 
-/// The series for one name. `vltava_condition` counts all subjects.
+/// The maximum number of series for one kind. `vltava_condition` still counts all subjects.
 const MAX_SERIES: usize = 10;
 /// Clients choose the names in a problem, and a group's can have 32 KiB.
 const MAX_TEXT_BYTES: usize = 400;
@@ -20,14 +24,14 @@ pub(crate) struct Problems(BTreeMap<(String, Option<NodeId>), Series>);
 #[derive(Debug, Default)]
 struct Series {
     count: usize,
-    /// The checks that explain it.
+    /// The names of the findings that explain the problem. Empty unless it is an effect.
     causes: BTreeSet<&'static str>,
 }
 
 impl Problems {
-    /// Counts one condition in the series of its problem, and keeps at most `MAX_SERIES` series. `subject` is what the
-    /// condition is about, `problem` is the text of the kind's template with its placeholders filled, and `causes` are
-    /// the checks that explain it. With any causes, it is an effect.
+    /// Counts one condition in the series of its problem, and keeps at most `MAX_SERIES` series. `problem` is the
+    /// template `kind.problem` with its placeholders filled. `causes` depends only on the kind and the problem, so an
+    /// existing series keeps those that it has.
     pub(crate) fn add(&mut self, kind: &Kind, subject: &Subject, mut problem: String, causes: BTreeSet<&'static str>) {
         // A problem without placeholders does not identify its subject.
         if template::placeholders(kind.problem).next().is_none()
@@ -38,7 +42,7 @@ impl Problems {
         problem.truncate(problem.floor_char_boundary(MAX_TEXT_BYTES));
 
         self.0.entry((problem, subject.node)).or_insert(Series { count: 0, causes }).count += 1;
-        // The first ones in this order stay, so an alert keeps its series from one scrape to the next. Effects have no
+        // The series with the lowest keys stay, so an alert keeps its series from scrape to scrape. Effects have no
         // alert, so they must not take the place of a problem that has one.
         // `max_by_key` returns the last of equal items: the last effect, or the last series if there is no effect.
         if self.0.len() > MAX_SERIES

@@ -72,11 +72,14 @@ impl Raiser {
         self.release(|name, subject| name != kept.kind.name || *subject != kept.subject);
     }
 
-    /// Adds or updates a condition. If `is_urgent`, it is announced (logged and listed) without its grace period.
+    /// Adds or updates a condition, which is a problem that the component reports about itself. It is announced (logged
+    /// and shown to operators) once it has lasted for the grace period of its kind, `Kind::patience`, or at once if
+    /// `is_urgent`.
     fn hold(&self, condition: Condition, is_urgent: bool) {
         let key = (condition.kind.name, condition.subject.clone());
         let mut own = self.held.lock();
-        // There is a log line only if this call announces the condition.
+        // The second argument is `None` unless this raiser holds the condition already. There is a log line only if
+        // this call announces the condition.
         let (held, line) = self.conditions.hold(condition, own.get(&key).copied(), is_urgent);
         own.insert(key, held);
         // Unlock before logging, because the log may be on a disk that hangs.

@@ -61,8 +61,8 @@ struct Kept {
 }
 
 impl Reports {
-    /// Replaces the previous report of the same process. At a memory limit, it keeps the conditions that fit and
-    /// returns `Rejected`.
+    /// Replaces the previous report of the same process, so an empty report clears its conditions. At a memory limit,
+    /// it keeps the conditions before the first that does not fit, and returns `Rejected`. `now` is the monotonic time.
     pub(crate) fn accept(&mut self, report: Report, now: Duration) -> Result<(), Rejected> {
         self.expire(now);
         let Report { owner, reporter, conditions } = report;
@@ -104,6 +104,7 @@ impl Reports {
 /// `None` for a name that is not a service's, or that this version does not know.
 fn rendered(reported: Active, (owner, reporter): &(Owner, String)) -> Option<Active> {
     let kind = table::kind(&reported.name).filter(|kind| kind.source == Source::Service || kind.is_also_in_services)?;
+    // `because` creates a condition of this kind with the given cause.
     let condition = Condition { subject: reported.subject, values: reported.values, ..kind.because(reported.cause) };
     // `describe` fills the row's templates. The reporter is a service, so it has no node id.
     Some(Active { owner: Some(owner.clone()), ..condition.describe(reporter, None, reported.since_ms) })

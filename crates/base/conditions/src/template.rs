@@ -9,7 +9,7 @@ type Values<'v> = &'v dyn Fn(&str) -> Option<String>;
 
 /// The suffix of a placeholder whose value is several arguments.
 const WORDS: &str = "...";
-/// Its value can be the flag `--from-env`.
+/// The placeholder for the configuration file. Its value can be the flag `--from-env`, which must stay a flag.
 const FILE: &str = "{file}";
 
 /// Fills all placeholders of a template. A placeholder without a value becomes its name in upper case.
@@ -53,8 +53,8 @@ fn fill_command(template: &str, values: Values<'_>) -> String {
         let is_name = word.starts_with('{') && word != FILE && !word.contains(WORDS);
         // `fill` may have put the value in quotes.
         let looks_like_flag = is_name && text.trim_start_matches('\'').starts_with('-');
-        // This is `Some` with the flag if the word follows one, and `None` if the word is a flag or a positional
-        // argument.
+        // A word after one that starts with `--` is taken for the value of that flag, which `Some` holds. The result
+        // is `None` for any other word.
         match words.last_mut().filter(|_| previous.starts_with("--")) {
             _ if text.is_empty() => {}
             Some(flag) if looks_like_flag => *flag += &format!("={text}"),

@@ -38,6 +38,7 @@ pub(crate) fn zookeeper_mode(explicit: &BTreeMap<String, String>) -> Option<Conf
         "controller.listener.names=CONTROLLER".to_owned(),
         format!("listeners={listeners},CONTROLLER://localhost:{port}"),
     ];
+    // An explicit map must name the new listener. Without one, a controller listener defaults to PLAINTEXT.
     let map = "listener.security.protocol.map";
     lines.extend(value(map).map(|entries| format!("{map}={entries},CONTROLLER:PLAINTEXT")));
 

@@ -30,7 +30,8 @@ macro_rules! key {
     }};
 }
 
-/// Whether the table has this key. This is a linear search for [`key!`]. At run time, use [`find`](crate::find).
+/// Whether the key table has this key. The table is `FAMILIES`, in which a family is one section of the documentation.
+/// This is a linear search for [`key!`]. At run time, use [`find`](crate::find).
 pub const fn is_key(scope: Scope, name: &str) -> bool {
     // Iterators and `==` on strings and enums are not available in a `const fn`.
     let mut families = FAMILIES;

@@ -100,6 +100,7 @@ fn check_directories(settings: &Settings, errors: &mut Vec<ConfigError>) {
 }
 
 /// Checks that the largest request fits in the request memory, and that the per-address connection limits are usable.
+/// The request memory is `queued.max.request.bytes` if that is positive, and otherwise `vltava.request.memory.bytes`.
 fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let queued = settings.get_long("queued.max.request.bytes");
     let request = settings.get_long("socket.request.max.bytes");
@@ -117,6 +118,7 @@ fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 
     let overrides = settings.get_str("max.connections.per.ip.overrides");
+    // `list` splits the text at commas. An entry is split at its last colon, because an IPv6 address has colons too.
     for entry in list(overrides) {
         let count = entry.rsplit_once(':').filter(|(address, _)| !address.is_empty()).map(|(_, count)| count.trim());
         let is_readable = count.is_some_and(|count| count.parse::<u32>().is_ok());

@@ -49,12 +49,15 @@ enum Unit {
     Week,
     IsoWeekYear,
     IsoWeek,
+    /// The week within the month. Weeks start on Sunday, and week 1 contains the month's first day.
     WeekOfMonth,
+    /// Which occurrence of its weekday a day is within the month, such as 2 for the second Friday.
     WeekdayInMonth,
     Month,
     MonthName,
     Day,
     DayOfYear,
+    /// 1 for Monday to 7 for Sunday.
     Weekday,
     WeekdayName,
     AmPm,
@@ -231,6 +234,7 @@ impl DatePattern {
 }
 
 /// Appends one field. `count` is the number of its letters in the pattern, and `time` is `instant` in `zone`.
+/// As in Java, `count` is the minimum width of a number.
 fn format_unit(
     out: &mut String,
     unit: Unit,
@@ -303,7 +307,7 @@ fn split_name<'a>(text: &'a str, names: &[&str]) -> Option<(i64, &'a str)> {
 struct Fields {
     year: Option<i64>,
     is_before_christ: bool,
-    /// The unit of the year, if it is that of a week.
+    /// `WeekYear` or `IsoWeekYear` if `year` was read as such, and `None` for a calendar year.
     week_year: Option<Unit>,
     month: i64,
     /// The day of the month or of the year.

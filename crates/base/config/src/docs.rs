@@ -34,10 +34,11 @@ Vltava accepts these keys, so that existing Kafka configurations load, but ignor
 pub fn markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
     for family in FAMILIES {
-        // `Acted::Yes` marks the keys that take effect. The others are listed at the end, by the reason why they do
-        // not.
+        // A family is a group of related keys. Only its keys that take effect (`Acted::Yes`) get a row. The others are
+        // listed at the end, by the reason why they have no effect.
         let rows: String = family.keys.iter().filter(|key| matches!(key.acted_on, Acted::Yes)).map(row).collect();
         if !rows.is_empty() {
+            // `words` is the description of a family or of a key.
             page.push_str(&format!("\n## {}\n\n{}\n\n{TABLE_HEAD}{rows}", family.title, family.words));
         }
     }

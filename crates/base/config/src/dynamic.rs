@@ -123,6 +123,7 @@ pub fn validate_group(
 ) -> Result<(), ConfigError> {
     // `least` and `most` are the names of broker keys, and the messages quote those names.
     for (name, least, most) in GROUP_BOUNDS {
+        // The caller has already checked each value by itself, so an override always parses.
         let Some(value) = overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok()) else { continue };
         let bound = |key: &str| {
             Some(key)
@@ -140,6 +141,8 @@ pub fn validate_group(
 
     // The options combine the overrides with the broker's defaults, so this also finds a conflict between the two.
     let options = GroupOptions::resolve(overrides, broker_value);
+    // Unlike the streams check below, this one needs no test for an override: the broker's own consumer heartbeat
+    // interval and session timeout are validated at startup.
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
         let name = "consumer.heartbeat.interval.ms";
         let value = options.consumer_heartbeat_interval_ms;

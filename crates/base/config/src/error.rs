@@ -100,7 +100,8 @@ impl ConfigError {
         ConfigError::Invalid { key: key.name.to_owned(), value: value.to_owned(), allowed }
     }
 
-    /// The same error under another key name, such as the name with a listener's prefix.
+    /// Puts another key name into an `Invalid` error, such as the name with a listener's prefix. Other errors stay as
+    /// they are.
     pub(crate) fn renamed(self, name: &str) -> ConfigError {
         match self {
             ConfigError::Invalid { value, allowed, .. } => {

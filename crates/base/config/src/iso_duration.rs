@@ -35,7 +35,8 @@ fn sum(mut text: &str, units: &[(char, u32)]) -> Option<Duration> {
 fn amount(number: &str, unit_seconds: u32) -> Option<Duration> {
     let float: f64 = number.parse().ok()?;
     let scaled = |count: f64| Duration::from_secs_f64(count * f64::from(unit_seconds));
-    // A number with a sign or an exponent is read as a float. The range keeps `from_secs_f64` from panicking.
+    // A number with a sign or an exponent, such as `+1e3`, is accepted too, and is read as a float. The range excludes
+    // NaN, negative and huge numbers, for which `from_secs_f64` would panic.
     if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return (0.0..=MAX_FLOAT).contains(&float).then(|| scaled(float));
     }

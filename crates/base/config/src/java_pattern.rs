@@ -70,6 +70,7 @@ impl JavaPattern {
     }
 
     /// Translates the escape at the start of `rest`, which follows a backslash, and advances `rest` past it.
+    /// With `is_unicode`, the pattern has Java's flag `(?U)`, so its classes keep Rust's Unicode meaning.
     fn push_escape(&mut self, rest: &mut &str, is_unicode: bool) {
         // A trailing backslash is kept, so that the pattern fails to compile.
         let Some(escaped) = next(rest) else { return self.push("\\") };
@@ -78,10 +79,12 @@ impl JavaPattern {
         // The name in braces and the text after it, for `\p{Name}`.
         let class = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         match (escaped, class) {
+            // Rust's `\w`, `\d` and `\s` match all of Unicode, and its POSIX classes only ASCII, as Java's do.
             ('w' | 'W', _) if !is_unicode => self.push(&format!("[[:{negation}word:]]")),
             ('d' | 'D', _) if !is_unicode => self.push(&format!("[[:{negation}digit:]]")),
             ('s' | 'S', _) if !is_unicode => self.push(&format!("[[:{negation}space:]]")),
             ('b' | 'B', _) if !is_unicode => {
+                // `(?-u:…)` turns Unicode off for this boundary.
                 self.linear.push_str(&format!("(?-u:\\{escaped})"));
                 // The backtracking engine has no ASCII word boundary, so it keeps the Unicode one. Java before
                 // version 19 does the same.
@@ -143,7 +146,7 @@ fn next(rest: &mut &str) -> Option<char> {
     Some(character)
 }
 
-/// What a `$` means that is not followed by the number of a group.
+/// The meaning of a `$` that is followed neither by the number of a group nor by `{`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownGroup {
     /// The replacement is malformed, as in Java.
@@ -163,7 +166,8 @@ enum Part {
 }
 
 impl Replacement {
-    /// `groups` has an entry for each group of the pattern, with its name. `None` where Java throws.
+    /// `groups` has the name, if any, of each group of the pattern, starting with group 0 for the whole match. Returns
+    /// `None` where Java throws.
     pub fn parse(mut text: &str, groups: &[Option<&str>], unknown: UnknownGroup) -> Option<Replacement> {
         let mut parts = Vec::new();
         while let Some(character) = next(&mut text) {

@@ -223,10 +223,12 @@ pub(crate) const MINUTE: i64 = 60_000;
 /// An hour in milliseconds.
 pub(crate) const HOUR: i64 = 3_600_000;
 
+/// A synonym with the same unit.
 pub(crate) const fn same(key: &'static str) -> Synonym {
     Synonym { key, factor: 1 }
 }
 
+/// A synonym whose value is multiplied by `factor`.
 pub(crate) const fn times(key: &'static str, factor: i64) -> Synonym {
     Synonym { key, factor }
 }

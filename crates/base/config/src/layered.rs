@@ -17,12 +17,13 @@ pub(crate) struct Layered<'a, F> {
 }
 
 impl<F: Fn(&str) -> Option<String>> Layered<'_, F> {
-    /// The first valid value. Invalid values are skipped: this node would have rejected them, so they can only come
-    /// from a node with different rules.
+    /// The first valid value of a key among the override, the broker keys and the default, or `Value::Null` if there is
+    /// none. Invalid values are skipped: this node would have rejected them, so they can only come from a node with
+    /// different rules. Panics if the key table has no such key in this scope.
     fn value(&self, name: &str) -> Value {
         let key = find(self.scope, name).unwrap_or_else(|| panic!("`{name}` is no key of {:?}", self.scope));
-        // A diskless topic, which replicates through the object store, has its own defaults for a few keys. They take
-        // precedence over the broker's values.
+        // A diskless topic, which replicates through the object store, has other defaults for remote storage, segment
+        // rolling and local retention. They take precedence over the broker's values.
         let own =
             self.overrides.get(name).cloned().or_else(|| diskless_default(name, self.overrides, &self.broker_value));
         // The synonyms are the broker keys that this key falls back to. `scaled` converts their units, such as hours to

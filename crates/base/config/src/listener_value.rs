@@ -8,6 +8,7 @@ use crate::value::{Value, parse};
 impl Settings {
     /// The value of a broker key for one listener and, optionally, one SASL mechanism. The prefix
     /// `listener.name.<listener>.<mechanism>.` takes precedence, then `listener.name.<listener>.`, then the plain key.
+    /// If none of them is set, the key's default applies. It panics if `name` is not a broker key.
     pub fn listener_value(&self, listener: &str, mechanism: Option<&str>, name: &str) -> Value {
         let listener = listener.to_lowercase();
         // `explicit` returns the text that the configuration has under exactly this name, without any default.

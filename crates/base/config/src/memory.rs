@@ -64,7 +64,7 @@ pub(crate) fn of_machine(bytes: u64) -> i64 {
     i64::try_from(bytes / 2).unwrap_or(i64::MAX).max(MIN_TOTAL)
 }
 
-/// The keys that have a fraction, each with its maximum value under this budget.
+/// The keys that have a fraction, each with its maximum value under a budget of `total` bytes.
 /// With an object store, `STORE_SHARES` are fractions of the whole budget, and the other fractions shrink.
 pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'static str, i64)> {
     let sum = |shares: &[Share]| shares.iter().map(|share| share.1).sum::<i64>();
@@ -108,7 +108,7 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// The effective value of a key that is set to `value`, if the budget affects it.
+/// The effective value of a key that is set to `value`. `None` if the key has no fraction or stays within it.
 pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> Option<i64> {
     if name == TOTAL {
         return Some(total);

@@ -22,7 +22,7 @@ impl BrokerLayers<'_> {
     /// The warning for one stored (dynamic) value. `whose` says in words which brokers it is stored for, and `flag`
     /// selects them in the command. `None` if the file does not set the key, or sets the same value.
     fn warning(&self, name: &str, stored: &str, whose: &str, flag: &str) -> Option<String> {
-        // `base_key` finds the key's definition, also behind a listener prefix.
+        // `base_key` finds the key's definition, also behind a listener prefix. An unknown key gets no warning.
         let key = base_key(name)?;
         let (file_key, file_value) = self.in_file(name)?;
         // `canonical` gives equal values the same spelling, such as `True` and `true`.
@@ -46,6 +46,7 @@ impl BrokerLayers<'_> {
 
     /// The key of the file that would apply without the stored key `name`, and its value in the unit of `name`.
     fn in_file<'a>(&self, name: &'a str) -> Option<(&'a str, String)> {
+        // `explicit` returns only what the file sets, and never a default.
         if let Some(value) = self.settings.explicit(name) {
             return Some((name, value.to_owned()));
         }

@@ -1,8 +1,8 @@
 //! Java's properties files: the syntax of server.properties.
 //!
 //! A line is `key=value`, `key:value` or `key value`. `#` and `!` begin a comment. A backslash at the end continues the
-//! line; elsewhere it escapes: `\t \n \r \f`, `\u` and four hexadecimal digits, or the character itself. `text/`
-//! detects the encoding.
+//! line; elsewhere it escapes: `\t \n \r \f`, `\u` and four hexadecimal digits, or the character itself. The module
+//! `text` detects the encoding.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -104,7 +104,8 @@ impl Properties {
         (pairs, warnings)
     }
 
-    /// The same for the file of a node or a client. It drops stray lines that belong to a value, such as a PEM key.
+    /// Like `effective`, for the file of a node or a client. It also drops, with a warning, the lines that are parts
+    /// of a value without a continuing backslash, such as those of a PEM key.
     pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
         // Keys without a dot are few: `listeners`, `acks`, `retries`.
         let is_key = |property: &Property| {
@@ -137,6 +138,7 @@ impl Properties {
 
 /// Lines with their continuations joined, without blank ones and comments; with the number of their first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
+    // CRLF and a lone CR also end a line.
     let text = unix_line_ends(text);
     let mut lines = Vec::new();
     // The first line number and the text so far of a line that a backslash continues.
@@ -162,6 +164,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
 
     // The file may end with a backslash.
     lines.extend(continued);
+    // A lone backslash before a blank line or the end of the file leaves an empty line.
     lines.retain(|(_, logical)| !logical.is_empty());
     lines
 }

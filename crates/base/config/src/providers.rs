@@ -149,7 +149,8 @@ enum Provider {
     Directory(Option<Vec<PathBuf>>),
 }
 
-/// The providers that are named and have a class, by name.
+/// The providers in the comma-separated list `config.providers`, by name. A name without a class is skipped, so its
+/// variables stay unresolved, with a warning.
 fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, ConfigError> {
     // The last value of a duplicate key is used.
     let value = |key: &str| pairs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());

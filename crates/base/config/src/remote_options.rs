@@ -122,6 +122,7 @@ pub(crate) fn check(
     options: &TopicOptions,
     broker_value: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ConfigError> {
+    // A diskless topic is a tiered one whose segments must be copied.
     if is_true(overrides, DISKLESS) && (!options.remote_storage_enable || options.remote_log_copy_disable) {
         let reason = "a diskless topic needs remote.storage.enable=true and remote.log.copy.disable=false";
         return Err(ConfigError::conflict(DISKLESS, "true", reason));
@@ -136,7 +137,9 @@ pub(crate) fn check(
         let local = if local == -2 { total } else { local };
         // A diskless topic copies its segments at once, so the broker's default lag cannot conflict with its retention.
         let has_lag = overrides.contains_key(lag_key) || !is_true(overrides, DISKLESS);
-        // A negative retention is unlimited. So it exceeds any finite total, and no lag exceeds it.
+        // A negative retention is unlimited. So it exceeds any finite total, and no lag exceeds it. Without copying,
+        // local segments expire by the total retention, so another local one would have no effect. A negative lag never
+        // conflicts: -1 stands for the local retention.
         let (key, value, reason) = if total >= 0 && !(0..=total).contains(&local) {
             (local_key, local, format!("local retention must not exceed {total_key}, which is {total}"))
         } else if options.remote_log_copy_disable && local != total {

@@ -141,15 +141,18 @@ fn resolve_with_overrides(
     source: Source,
     broker: &BrokerLayers<'_>,
 ) -> Resolved {
+    // `canonical` prints a value as Kafka does after parsing it, for example a list without spaces and repeated items.
     let own = overrides.get(key.name).map(|value| (key.name.to_owned(), canonical(key, value.clone()), source));
-    // A diskless topic, which replicates through the object store, has its own defaults for a few keys. They take
-    // precedence over the broker's values.
+    // A diskless topic, which replicates through the object store, has its own defaults for a few keys, such as a
+    // limit on the inherited `segment.bytes`. They take precedence over the broker's values. For any other topic or
+    // key, and for a group, `implied` is `None`.
     let implied = diskless_default(key.name, overrides, &|name| broker.value(name));
     let own = own.or(implied.map(|value| (key.name.to_owned(), value, Source::Default)));
 
     // The synonyms are the broker keys that this key falls back to.
     let names: Vec<&str> = key.synonyms.iter().map(|synonym| synonym.key).collect();
     let mut values: Vec<(String, String, Source)> = own.into_iter().chain(broker.values(&names)).collect();
+    // The broker's values include the defaults of its keys, so this key's own default is the last resort.
     if values.is_empty() {
         values.extend(key.default_text().map(|text| (key.name.to_owned(), text.to_owned(), Source::Default)));
     }
@@ -157,7 +160,8 @@ fn resolve_with_overrides(
     let effective = values.first().map(|(name, value, source)| {
         let is_own = matches!(source, Source::DynamicTopic | Source::Group);
         match key.synonyms.iter().find(|synonym| !is_own && synonym.key == name) {
-            // Convert a broker key's value to this key's unit, and to the nearest value that this key allows.
+            // Convert a broker key's value to this key's unit. A broker key may allow more values, so `bounded` takes
+            // the nearest that this key allows, such as -1 for any negative retention time.
             Some(synonym) => bounded(key, synonym.scaled(value)),
             None => value.clone(),
         }

@@ -47,11 +47,13 @@ impl SchemaOptions {
     pub fn resolve(overrides: &BTreeMap<String, String>) -> SchemaOptions {
         // `Layered` reads the topic's override, or else the key's default.
         let topic = Layered { scope: Scope::Topic, overrides, broker_value: |_: &str| None };
+        // A key accepts only the values in `STRATEGIES`, so the last arm stands for `TOPIC_NAME`, which is the default.
         let strategy = |name: &str| match topic.text(name).as_str() {
             RECORD_NAME => SubjectNameStrategy::RecordName,
             TOPIC_RECORD_NAME => SubjectNameStrategy::TopicRecordName,
             _ => SubjectNameStrategy::TopicName,
         };
+        // `key!` returns the name, and checks at compile time that topics have such a key.
         let validates_keys = topic.boolean(key!(Topic, "confluent.key.schema.validation"));
         let validates_values = topic.boolean(key!(Topic, "confluent.value.schema.validation"));
         SchemaOptions {

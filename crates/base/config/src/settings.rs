@@ -67,7 +67,8 @@ impl Settings {
             return Err(vec![error]);
         }
 
-        // Check each key on its own.
+        // Check each key on its own. A doubtful value is taken literally, although it looks like a comment, shell
+        // syntax or a Windows path.
         let mut errors = Vec::new();
         let mut warnings = advice::doubtful_values(&explicit);
         warnings.extend(explicit.iter().filter_map(|(name, value)| examine(name, value, &mut errors)));
@@ -86,7 +87,7 @@ impl Settings {
             return Err(errors);
         }
 
-        // The store and the listeners are derived from the values, and are filled in below.
+        // The configs of the object store and the listeners are derived from the settings, and are filled in below.
         let mut settings = Settings { explicit, values, listeners: Listeners::default(), store: None };
         // This also removes the warnings about keys that the object store turns out to use.
         match store::of_node(&settings.explicit, &mut warnings) {
@@ -94,6 +95,7 @@ impl Settings {
             Err(error) => errors.push(error),
         }
 
+        // These are the rules between keys, such as those for the node's roles and the quorum.
         checks::check(&settings, &mut errors);
         let resolved = listeners::resolve(&settings.listener_texts());
         match resolved {
@@ -290,7 +292,8 @@ impl Settings {
         self.store.is_some()
     }
 
-    /// Whether lists of keys include this one while no topic sets it. Without a store, a topic's list equals Kafka's.
+    /// Whether a description of configs includes this key while it is not set for a topic. Without an object store, a
+    /// topic's list of keys equals Kafka's.
     pub fn lists(&self, key: &Key) -> bool {
         // Tools take these keys for a sign of Confluent's server, so only a broker key that the file sets is listed.
         if key.name.starts_with("confluent.") {
@@ -314,6 +317,7 @@ impl Settings {
 
     /// The per-address overrides of the connection limit.
     pub fn connections_of_addresses(&self) -> Vec<(IpAddr, usize)> {
+        // `from_properties` has validated the value, so the parsing cannot fail.
         address_counts(self.get_str("max.connections.per.ip.overrides")).unwrap_or_default()
     }
 
@@ -380,7 +384,8 @@ impl Settings {
         self.with_fallbacks("log.flush.interval.ms")
     }
 
-    /// The value of a whole-number key, or of the keys it falls back to in its own unit.
+    /// The value of a whole-number key. If it has none, the value of its first synonym that has one, converted to the
+    /// key's unit.
     fn with_fallbacks(&self, name: &str) -> i64 {
         let key = find(Scope::Broker, name).unwrap_or_else(|| panic!("`{name}` is no broker key"));
         let fallback = |synonym: &Synonym| Some(self.get_optional_long(synonym.key)?.saturating_mul(synonym.factor));
@@ -421,7 +426,7 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// The row of a broker key, also of one with the prefix of a listener: `listener.name.<name>.<key>` or
+/// The definition of a broker key, also of one with the prefix of a listener: `listener.name.<name>.<key>` or
 /// `listener.name.<name>.<mechanism>.<key>`.
 pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
     if let Some(key) = find(Scope::Broker, name) {
@@ -437,7 +442,7 @@ pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
 /// Returns a warning if the key is unknown or has no effect.
 fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<Warning> {
     let Some(key) = base_key(name) else {
-        // Config providers and embedded services have keys without a row, which get no warning here.
+        // Config providers and embedded services have keys without a definition, which get no warning here.
         return Some(name).filter(|name| !is_setting_of_a_provider(name) && !is_key_of_a_service(name)).map(plugin_key);
     };
     // The names differ if the key has a listener prefix.
@@ -446,6 +451,7 @@ fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<War
     {
         errors.push(error.renamed(name));
     }
+    // `NotYet` is a key that is not implemented, and `Inert` is one that does not apply to Vltava.
     match key.acted_on {
         Acted::Yes => None,
         Acted::NotYet(reason) => Some(Warning::NotYet { key: name.to_owned(), reason }),
@@ -460,8 +466,8 @@ fn is_key_of_a_service(name: &str) -> bool {
         .any(|prefix| name.starts_with(prefix))
 }
 
-/// The warning for a key without a row. Keys that Kafka hands to a tiered storage plug-in have its prefix, and have no
-/// effect for the same reason as the plug-in's class path key. Any other key is unknown.
+/// The warning for a key without a definition. Keys that Kafka hands to a tiered storage plug-in have its prefix, and
+/// have no effect for the same reason as the plug-in's class path key. Any other key is unknown.
 fn plugin_key(name: &str) -> Warning {
     // Each prefix, with the key whose reason applies to it.
     let owners = [

@@ -120,14 +120,14 @@ pub struct TopicOptions {
 }
 
 impl TopicOptions {
-    /// Resolves a topic's settings from its overrides and the broker's values. `broker_value` includes defaults, as
-    /// `BrokerLayers::value` does. Invalid values are skipped.
+    /// Resolves a topic's settings from its overrides and the broker's values. `broker_value` returns the value of a
+    /// broker key on this node, which may be that key's default.
     pub fn resolve(
         overrides: &BTreeMap<String, String>,
         broker_value: impl Fn(&str) -> Option<String>,
     ) -> TopicOptions {
-        // `Layered` reads the topic's override, then the broker key that it falls back to, then the default. `key!`
-        // checks a name at compile time.
+        // For each key, `Layered` takes the first valid value among the topic's override, the broker keys that the key
+        // falls back to, and its default. `key!` checks a name at compile time.
         let topic = Layered { scope: Scope::Topic, overrides, broker_value };
         let cleanup_policy = topic.list(key!(Topic, "cleanup.policy"));
         let has = |policy: &str| cleanup_policy.iter().any(|one| one == policy);
@@ -180,7 +180,6 @@ impl TopicOptions {
 impl Default for TopicOptions {
     /// The settings of a topic if no topic or broker key is set.
     fn default() -> TopicOptions {
-        // With no overrides and no broker values, only the defaults remain.
         TopicOptions::resolve(&BTreeMap::new(), |_| None)
     }
 }

@@ -97,12 +97,12 @@ pub fn bytes(text: &str) -> Option<u64> {
     };
 
     let (whole, decimals) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), ""));
-    // `1.000` may mean one thousand, so three decimals are rejected.
-    // A fraction of a single byte is rejected too.
+    // `1.000` may mean one thousand, so three or more decimals are rejected. So are decimals of plain bytes: `1.5B`.
     if decimals.len() > 2 || (factor == 1 && !decimals.is_empty()) {
         return None;
     }
     // Integer arithmetic avoids a float's rounding: the decimal point is removed, and divided out at the end.
+    // The division rounds down to whole bytes.
     let digits: u64 = format!("{whole}{decimals}").parse().ok()?;
     u64::try_from(u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32)).ok()
 }

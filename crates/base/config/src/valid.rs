@@ -10,7 +10,8 @@ use crate::table_options::{DeclaredColumn, PartitionBy, table_name};
 use crate::value::Value;
 
 impl Valid {
-    /// Whether the value is allowed. A null value always is.
+    /// Whether the value is allowed. Null stands for a key that is not set and has no default, and is always allowed.
+    /// `words` describes what each constraint accepts.
     pub(crate) fn admits(&self, value: &Value) -> bool {
         match (self, value) {
             (_, Value::Null) | (Valid::Any, _) => true,
@@ -30,7 +31,8 @@ impl Valid {
             (Valid::AddressCounts, Value::Text(text)) => address_counts(text).is_some(),
             (Valid::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
             (Valid::NodeIds, Value::List(ids)) => ids.iter().all(|id| id.parse::<i32>().is_ok_and(|id| id >= 0)),
-            // The value is a template, so it is tried with a sample topic name.
+            // The value is a template in which `{topic}` stands for the topic's name, so it is tried with a sample
+            // name.
             (Valid::TableName, Value::Text(text)) => table_name(text, "topic").is_some(),
             (Valid::TableColumns, Value::Text(text)) => DeclaredColumn::parse_list(text).is_some(),
             (Valid::TablePartitioning, Value::Text(text)) => PartitionBy::parse_list(text).is_some(),

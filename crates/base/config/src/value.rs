@@ -62,6 +62,7 @@ pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
         Kind::List => Ok(Value::List(list(text))),
     };
     let value = value.map_err(|allowed| ConfigError::invalid(key, text, allowed))?;
+    // `valid` is the key's constraint, such as a minimum. `words` describes it in the same form as the errors above.
     if !key.valid.admits(&value) {
         return Err(ConfigError::invalid(key, text, key.valid.words()));
     }

@@ -47,7 +47,7 @@ pub struct Request<'a> {
     pub hosts: Vec<String>,
     /// The extended key usage.
     pub purpose: Purpose,
-    /// The validity period.
+    /// The validity period, in seconds since 1970.
     pub validity: Range<i64>,
 }
 
@@ -96,6 +96,7 @@ impl Authority {
         // Despite its name, `roots_of_pem` returns every certificate in the text.
         let chain = tls::store::roots_of_pem(chain_pem).map_err(|error| IssuerError::Chain(error.to_string()))?;
 
+        // Certificates that cannot be parsed as X.509 are skipped.
         let parsed: Vec<_> = chain.iter().filter_map(|der| Some((der, parse(der)?))).collect();
         let (der, own) = parsed
             .iter()
@@ -126,6 +127,7 @@ impl Authority {
             certificate: der.to_vec(),
             expires: own.validity().not_after.timestamp(),
             can_sign_all: own.is_ca() && has_usages,
+            // A certificate counts as self-signed if it names itself as its issuer. Its signature is not verified.
             has_root: parsed
                 .iter()
                 .any(|(_, certificate)| certificate.subject().as_raw() == certificate.issuer().as_raw()),
@@ -137,7 +139,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// The end of the CA's certificate.
+    /// When the CA's certificate expires, in seconds since 1970.
     pub fn expires(&self) -> i64 {
         self.expires
     }

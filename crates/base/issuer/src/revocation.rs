@@ -91,7 +91,7 @@ impl RevocationList {
 }
 
 impl Authority {
-    /// Signs a list with the entries of `earlier`, and with `added`.
+    /// Signs a list with the entries of `earlier`, and with `added`, which are revoked at `now`, in seconds since 1970.
     ///
     /// The list is valid as long as the CA, because nothing would renew it in time.
     pub fn revoke(
@@ -113,6 +113,8 @@ impl Authority {
             reason_code: None,
             invalidity_date: None,
         });
+        // The list names its issuer by `key_id`, the subject key identifier of the CA's certificate. If that has none,
+        // rcgen derives one from the CA's public key with SHA-256.
         let params = CertificateRevocationListParams {
             // The list is backdated by a day, because a verifier's clock may be behind.
             this_update: epoch + since_1970(now - SECONDS_PER_DAY),

@@ -56,8 +56,8 @@ impl Alias {
         // A line is `name{label="value",...} number`, and has no braces if it has no labels.
         for (series, value) in lines.lines().filter_map(|line| line.rsplit_once(' ')) {
             text.push_str(name);
-            // The first label is preceded by a brace, and the others by a comma. So a comma at the end means that a
-            // brace is open.
+            // The first label is preceded by a brace, and the others by a comma. So if `separator` is a comma after the
+            // last label, the brace has been written and must be closed.
             let mut separator = '{';
             let mut rest = series.split_once('{').map_or("", |(_, labels)| labels);
             while let Some((label, quoted, after)) = split_label(rest) {

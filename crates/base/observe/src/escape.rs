@@ -25,7 +25,7 @@ pub fn is_invisible(character: char) -> bool {
             | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// Writes the selected characters as `\n`, `\t`, `\r` or `\u{1b}`.
+/// Replaces each selected character with its Rust escape, such as `\n`, `\t` or `\u{1b}`.
 pub fn escaped(text: &str, is_selected: fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(is_selected) {
         return text.into();

@@ -211,10 +211,12 @@ impl Loggers {
         new == 0 || levels.own.len() + new <= MAX_OVERRIDES
     }
 
-    /// Gives a logger a level; without one, it follows `root` again.
+    /// Sets a logger's own level. With `None`, it follows the enclosing module or `root` again, and `root` returns to
+    /// INFO. The caller enforces `MAX_OVERRIDES` with `has_room_for`.
     pub fn set(&self, name: &str, level: Option<Level>) {
         let mut levels = self.0.levels.lock();
-        // An unchanged level needs no rebuild of the filter.
+        // An unchanged level needs no rebuild of the filter. This test cannot cover `root`, whose level is not in
+        // `own`.
         if name != ROOT && levels.own.get(name) == level.map(|level| level.0).as_ref() {
             return;
         }

@@ -64,10 +64,11 @@ pub(crate) fn targets_of(logger: &str) -> impl Iterator<Item = String> {
     });
 
     // A logger whose name is a shorter prefix selects such modules as a whole. Aliases are excluded here. Otherwise
-    // `metadata` would override `broker` for the modules of `metadata_link`.
+    // the level of `metadata`, a prefix of the alias `metadata_link`, would replace that of `broker` for two modules.
     let included = LOGGERS.iter().filter(move |(_, name)| *name != logger && name.starts_with(logger));
     let whole_modules = included.map(|(module, _)| (*module).to_owned());
 
+    // A module that is not in the tables logs under its own path, so the logger's name is also a target.
     below_names.chain(whole_modules).chain([logger.to_owned()])
 }
 

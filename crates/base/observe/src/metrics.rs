@@ -92,7 +92,8 @@ impl Registry {
         self.print_with(&[])
     }
 
-    /// The same, with the further names that `aliases` give. The first rule that matches a metric applies.
+    /// Like `print`, but also prints metrics under the names that `aliases` give. An alias is a pattern for metric
+    /// names with a replacement, and the first that matches a metric applies.
     pub fn print_with(&self, aliases: &[Alias]) -> String {
         let mut page = Page::default();
         for collector in self.0.collectors.read().iter() {
@@ -116,6 +117,7 @@ impl Registry {
 /// The metrics page that is being printed. It groups the lines by metric name.
 #[derive(Debug, Default)]
 pub struct Page {
+    /// For each metric name, its Prometheus type and its lines so far.
     families: Families,
     /// The medians of Kafka's histograms again, with the JMX exporter's label `quantile="0.50"`. They end the page,
     /// because Prometheus 3 rewrites that label to `0.5` in the lines that follow a summary's `# TYPE`.
@@ -230,7 +232,8 @@ fn push_label_value(text: &mut String, value: &str) {
         return text.push_str(value);
     }
 
-    // The format has an escape for the line feed only. Other control characters are written out as text.
+    // Of the control characters, the format has an escape only for the line feed. The others, and Unicode's line
+    // separators and bidirectional controls, are written out as text.
     let is_written_out = |character: char| character != '\n' && escape::is_unsafe(character);
     let visible = escape::escaped(value, is_written_out);
     text.push_str(&visible.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));

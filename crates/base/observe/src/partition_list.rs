@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Topics that a line names. The others are counted.
+/// Topics that a line names. For the others, it has the total number of their partitions.
 const MAX_TOPICS: usize = 10;
 /// Partitions of one topic that a line names. If there are more, it has their number.
 const MAX_PARTITIONS: usize = 3;

@@ -26,8 +26,8 @@ struct Sample {
 }
 
 impl Recent {
-    /// The recent increase of `part` divided by that of `whole`. Returns 0 if `whole` has not increased. Both counters
-    /// are assumed to start at 0.
+    /// The recent increase of `part` divided by that of `whole`. Returns 0 if `whole` has not increased. The arguments
+    /// are the present totals of the two counters, which are assumed to have been 0 when `now` was zero.
     pub fn ratio(&self, now: Duration, part: f64, whole: f64) -> f64 {
         let mut samples = self.0.lock();
         let sample = Sample { at: now, part, whole };

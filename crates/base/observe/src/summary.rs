@@ -129,8 +129,8 @@ impl Summary {
         let mut seen = 0;
         for (index, count) in buckets.into_iter().enumerate() {
             seen += count;
-            // The result is the upper end of the bucket that has the value of this rank, but never more than was
-            // recorded. `seen > 0` skips the leading empty buckets for the rank 0.
+            // The result is the upper end of the bucket that has the value of this rank, but at most the largest
+            // recorded value. `seen > 0` skips the leading empty buckets for the rank 0.
             if seen >= rank && seen > 0 {
                 return upper_end(index).min(self.largest());
             }

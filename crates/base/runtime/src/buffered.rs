@@ -81,7 +81,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for BufferedReads<S> {
             return Pin::new(&mut this.stream).poll_read(context, output);
         }
         let read = this.poll_buffered(context, output);
-        // This also holds after a pending or failed read, so an idle connection keeps no buffer.
+        // A buffer without unread bytes is given up, even after a pending or failed read, so an idle stream has none.
         if this.position == this.buffer.len() {
             this.position = 0;
             this.buffer.clear();

@@ -12,11 +12,11 @@ use std::sync::OnceLock;
 
 const LIBRARY: &CStr = c"libgssapi_krb5.so.2";
 
-/// 1.2.840.113554.1.2.2
+/// The OID of the Kerberos V5 mechanism: 1.2.840.113554.1.2.2.
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
-/// 1.2.840.113554.1.2.2.1
+/// The OID of the name type `primary/instance@REALM`: 1.2.840.113554.1.2.2.1.
 const PRINCIPAL_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
-/// 1.2.840.113554.1.2.1.4
+/// The OID of the name type `service@host`: 1.2.840.113554.1.2.1.4.
 const HOST_BASED_SERVICE: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
 const COMPLETE: u32 = 0;
@@ -378,6 +378,7 @@ impl Credential {
 
     /// Acquires a Kerberos credential for `name`, or the default one. `store` has the locations of keytabs and ticket
     /// caches, and an entry without a value keeps the library's default.
+    /// `usage` is `USAGE_INITIATE` for a client and `USAGE_ACCEPT` for a service.
     fn acquire(name: Option<&Name>, usage: c_int, store: &[(&CStr, Option<&str>)]) -> Result<Credential, GssError> {
         let library = library()?;
         // `settings` owns the C strings that `entries` points to.
@@ -386,6 +387,7 @@ impl Credential {
         let entries: Vec<_> =
             settings.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
         let store = Store { count: entries.len() as u32, elements: entries.as_ptr() };
+        // NULL is `GSS_C_NO_CRED_STORE`, which selects the default locations.
         let store = if entries.is_empty() { null() } else { &raw const store };
 
         // Only Kerberos: the library would also accept SPNEGO and the mechanisms of its plug-ins.

@@ -174,7 +174,9 @@ fn set_immediate_purge(is_enabled: bool) {
     unsafe {
         if is_enabled {
             // Collect first: with a delay of 0, mimalloc skips the blocks that are already scheduled for purging.
+            // `true` forces the purge of blocks whose delay has not ended.
             mi_collect(true);
+            // A repeated call must not save the delay of 0 that the first one has set.
             saved_delay.get_or_insert_with(|| mi_option_get(PURGE_DELAY));
             mi_option_set(PURGE_DELAY, 0);
         } else if let Some(delay) = saved_delay.take() {

@@ -26,6 +26,7 @@ pub fn machine_memory_bytes() -> Option<u64> {
 }
 
 /// The lowest of the machine's memory and the limits of this process's cgroups. `read` returns a file's text.
+/// The result is in bytes, and is `None` if `/proc/meminfo` does not give the machine's memory.
 fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;

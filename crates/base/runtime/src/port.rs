@@ -91,6 +91,7 @@ fn listen_on_ipv6_loopback(first: SocketAddr, is_ephemeral: bool, backlog: u32) 
         Ok(other) => Ok(Some(other)),
         // A conflict is ignored for an ephemeral port, which no client knows yet.
         Err(error) if error.kind() == ErrorKind::AddrInUse && !is_ephemeral => Err(error),
+        // Any other error is taken to mean that the machine has no IPv6 loopback address.
         Err(_) => Ok(None),
     }
 }

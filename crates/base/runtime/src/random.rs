@@ -31,7 +31,8 @@ impl Random {
         match &self.0 {
             None => u64::from_le_bytes(random_bytes()),
             Some(state) => {
-                // SplitMix64 (Steele, Lea, Flood 2014): one addition, then mixing.
+                // SplitMix64 (Steele, Lea, Flood 2014): one addition, then mixing. `fetch_add` returns the previous
+                // state, so the increment is added to that again to get the new one.
                 let mut z =
                     state.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::SeqCst).wrapping_add(0x9e37_79b9_7f4a_7c15);
                 z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -73,13 +73,16 @@ impl FileSlice {
         let mut buffer = Vec::with_capacity(end);
         buffer.resize(HALF_A_PAGE, 0);
         #[cfg(target_os = "linux")]
+        // A file of an in-memory disk has no OS file, and is read only by `read_exact_at` below.
         if let Some(file) = self.file.os_file() {
             // The guard counts the system call as in flight, so that another thread can detect a hung disk.
             let _call = self.file.enter(crate::Call::Brief);
-            // Read into uninitialized memory. The read below completes a short read, or reports the error.
+            // This reads into uninitialized memory, which saves zeroing the buffer, and extends it by the bytes read.
+            // The read below completes a short read, or reports the error.
             let _ = rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position);
         }
 
+        // The capacity can exceed `end`, and `pread` may have filled all of it.
         let filled = buffer.len().min(end);
         buffer.resize(end, 0);
         self.file.read_exact_at(&mut buffer[filled..], position + (filled - HALF_A_PAGE) as u64)?;

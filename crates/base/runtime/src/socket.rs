@@ -81,6 +81,7 @@ pub fn may_await_delayed_ack(stream: &std::net::TcpStream) -> bool {
 fn queued_bytes(stream: &std::net::TcpStream, only_unsent: bool) -> Option<usize> {
     #[cfg(target_os = "linux")]
     {
+        // `TIOCOUTQ` is the same request as `SIOCOUTQ`.
         let request = if only_unsent { libc::SIOCOUTQNSD as libc::Ioctl } else { libc::TIOCOUTQ };
         let mut bytes: libc::c_int = 0;
         // SAFETY: the descriptor is open, and this request writes one `c_int`, which outlives the call.
@@ -176,15 +177,18 @@ pub fn try_send_more(stream: &TcpStream, pieces: &[io::IoSlice<'_>]) -> io::Resu
     sent
 }
 
-/// Sends the slice from byte `done` without blocking, and returns the number of bytes sent. Fails with `WouldBlock` if
-/// the socket is full.
+/// Sends the slice from byte `done`, which must be less than its length, and returns the number of bytes sent. It does
+/// not wait for the socket, and fails with `WouldBlock` if that is full. It does wait for the disk if the bytes are not
+/// in the page cache.
 pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::Result<usize> {
     let position = slice.position + u64::from(done);
     let count = (slice.length - done) as usize;
+    // An in-memory or simulated file has no `os_file`, and is copied below.
     #[cfg(target_os = "linux")]
     if let Some(file) = slice.file.os_file() {
         use rustix::io::Errno;
-        // The guard counts the system call as in flight, so that another thread can detect a hung disk.
+        // The guard counts the system call as in flight, so that another thread can detect a hung disk. `Brief` means
+        // that a healthy disk completes it quickly.
         let _call = slice.file.enter(crate::Call::Brief);
         let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
             let mut offset = position;

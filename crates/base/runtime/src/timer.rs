@@ -42,14 +42,15 @@ impl ExactTimer {
             }
         };
 
-        // Zero would stop the timer. Setting it also discards the expiry of a sleep that was cancelled.
+        // An `it_value` of zero would disarm the timer, and an `it_interval` of zero makes it expire only once. Setting
+        // the timer also discards the expiry of a sleep that was cancelled.
         let it_value = Timespec::try_from(duration.max(Duration::from_nanos(1))).map_err(std::io::Error::other)?;
         let setting = Itimerspec { it_interval: Timespec::default(), it_value };
         rustix::time::timerfd_settime(file.get_ref(), TimerfdTimerFlags::empty(), &setting)?;
 
         loop {
             let mut ready = file.readable().await?;
-            // A later expiry makes the file ready again.
+            // Clearing the readiness before the read loses nothing, because a later expiry makes the file ready again.
             ready.clear_ready();
             // The read consumes the count of expiries. `EAGAIN` means that the readiness was stale, so the wait
             // continues.

@@ -73,6 +73,7 @@ impl Authorizer {
         if standard.is_super(principal) {
             return Decision { allowed: true, reason: Reason::SuperUser };
         }
+        // `find` returns a matching DENY in preference to any ALLOW.
         match standard.acls.find(principal, host, operation, resource) {
             Some(acl) => Decision { allowed: acl.permission == Permission::Allow, reason: Reason::Acl(acl) },
             None => {

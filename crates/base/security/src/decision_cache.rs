@@ -28,7 +28,8 @@ impl DecisionCache {
         self.bytes
     }
 
-    /// Whether the operation is allowed in this epoch. Calls `decide` on a cache miss.
+    /// Whether the operation is allowed. `epoch` identifies the current version of the ACLs, and `decide` evaluates
+    /// them on a cache miss.
     pub(crate) fn allows(
         &mut self,
         epoch: u64,

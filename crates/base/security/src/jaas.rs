@@ -86,6 +86,7 @@ impl LoginModule {
         let mut tokens = tokens(text, has_sections)?.into_iter();
         let mut modules = Vec::new();
         while let Some(token) = tokens.next() {
+            // An entry that starts with `=` or `;` has no class name, which is reported as a missing login module.
             let Token::Word(class) = token else { return Err(JaasError::Empty) };
             modules.push(module(class, &mut tokens, modules.is_empty())?);
         }
@@ -164,6 +165,7 @@ fn options(tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<B
 }
 
 /// Splits the text into tokens, without white space and comments. Braces are tokens only in files (`has_sections`).
+/// Only an unclosed quote is an error. An unclosed comment extends to the end of the text.
 fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
     let mut tokens = Vec::new();
     let mut rest = text;
@@ -182,7 +184,7 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
                 let (word, later) = quoted(first, after)?;
                 push(&mut tokens, Token::Word(word), later)
             }
-            // A bare word.
+            // A bare word. It may contain `//` and `/*`, which start a comment only between tokens.
             _ => {
                 let is_brace = |c: char| has_sections && matches!(c, '{' | '}');
                 let ends = |c: char| c.is_whitespace() || matches!(c, '=' | ';' | '"' | '\'') || is_brace(c);

@@ -129,7 +129,9 @@ impl<'a> Options<'a> {
         Ok(u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs))
     }
 
-    /// Rejects the options that a validator cannot apply. An unknown one may be a restriction of a newer Strimzi.
+    /// Rejects the options that the server's token validator cannot apply. It verifies JWTs with the provider's keys,
+    /// so it needs `JWKS`, and it cannot query the provider about a token (introspection). An unknown option is
+    /// rejected because it may be a restriction of a newer Strimzi.
     pub(crate) fn check_supported(self) -> Result<(), String> {
         if self.text(INTROSPECTION).is_some() {
             return Err(format!("{INTROSPECTION} is not supported: replace it with {JWKS}, and use JWTs"));

@@ -24,10 +24,11 @@ pub struct ClientTls {
 
 /// Builds the rustls configuration of a client.
 pub fn client_config(tls: ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
+    // The provider is rustls's set of cryptographic algorithms, with only the enabled cipher suites.
     let provider = tls.choice.provider.clone();
     let verifier = server_verifier(&tls.roots, tls.checks_name, provider.clone())?;
-    // rustls calls any custom verifier dangerous. This one also trusts certificates that are in the trust store
-    // themselves, and checks for revocation.
+    // rustls calls any custom verifier dangerous. This one verifies the chain as usual, but also accepts a server whose
+    // own certificate is in the trust store. It rejects a certificate that is in a configured revocation list.
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&tls.choice.versions)
         .map_err(TlsError::Versions)?

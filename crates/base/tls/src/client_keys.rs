@@ -53,7 +53,8 @@ where
         client_config(self.client_tls(choice, default_roots)?).map_err(unusable)
     }
 
-    /// Reads the stores and the host name setting. `choice` has the enabled protocols and cipher suites.
+    /// Reads the stores and the host name setting. `choice` has the enabled protocols and cipher suites. Fails if no
+    /// trust store is configured and `default_roots` has no certificates to use in its place.
     pub(crate) fn client_tls(
         &self,
         choice: Choice,
@@ -89,6 +90,7 @@ where
     /// neither is set.
     fn identity(&self) -> Result<Option<Identity>, String> {
         let key_password = (self.value)("ssl.key.password");
+        // The PEM text is used only if both keys are set.
         if let (Some(key_pem), Some(chain)) =
             ((self.value)("ssl.keystore.key"), (self.value)("ssl.keystore.certificate.chain"))
         {

@@ -26,6 +26,7 @@ pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Splits off the first element. Returns its tag, its content and the remaining bytes.
+/// Returns `None` if the element is truncated or the form of its length is unsupported.
 pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
@@ -36,6 +37,7 @@ pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
             let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
             (bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte)), rest)
         }
+        // `0x80` is the indefinite length, which DER forbids. Higher values announce more than four bytes.
         _ => return None,
     };
     let (content, rest) = rest.split_at_checked(length)?;

@@ -94,7 +94,7 @@ fn length_of(content: &[u8]) -> Option<Vec<u8>> {
 /// Escapes as in RFC 2253, section 2.4. Like Java, it also escapes every `=` and `#`, all leading and trailing blanks,
 /// and NUL.
 fn write_escaped(text: &mut String, value: &str) {
-    // The blanks before `first` and after `last` are the leading and the trailing ones.
+    // The blanks (spaces and CRs) before `first` and after `last` are the leading and the trailing ones.
     let is_not_blank = |character: char| !matches!(character, ' ' | '\r');
     let first = value.find(is_not_blank).unwrap_or(value.len());
     let last = value.rfind(is_not_blank).unwrap_or(0);

@@ -9,7 +9,7 @@
 use config::java_pattern::{JavaPattern, Replacement, UnknownGroup};
 use regex::Regex;
 
-/// The text of an invalid rule.
+/// The text of the rule list from its first invalid rule on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the rule `{0}` is invalid: use DEFAULT or RULE:pattern/replacement/ with an optional L or U at the end; patterns \
@@ -35,7 +35,7 @@ enum Case {
 }
 
 impl MappingRules {
-    /// Parses a comma-separated list of rules.
+    /// Parses a comma-separated list of rules. It cannot split at commas first, because a pattern may contain them.
     pub fn parse(text: &str) -> Result<MappingRules, MappingRulesError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();

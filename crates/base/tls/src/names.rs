@@ -27,7 +27,7 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Parses `ssl.enabled.protocols` and `ssl.cipher.suites`. An empty list of cipher suites enables all secure ones.
+    /// Parses `ssl.enabled.protocols` and `ssl.cipher.suites`. An empty list of suites enables rustls's defaults.
     /// Unsupported names are skipped, provided that a supported one remains.
     pub fn read(protocols: &[String], ciphers: &[String]) -> Result<Choice, NamesError> {
         let mut passed_over = Vec::new();

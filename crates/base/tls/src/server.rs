@@ -53,11 +53,12 @@ pub struct ServerTls {
 
 /// Builds the rustls configuration of a listener.
 pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
+    // The crypto provider has only the enabled cipher suites.
     let provider = tls.choice.provider.clone();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&tls.choice.versions)
         .map_err(TlsError::Versions)?;
-    // `certified` checks that the key belongs to the leaf certificate.
+    // `certified` pairs the listener's key with its chain, and checks that the key belongs to the leaf certificate.
     let own = certified(tls.identity, &provider).map_err(TlsError::Identity)?;
     let verifier = match tls.client_auth {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),

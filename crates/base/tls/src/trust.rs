@@ -163,8 +163,8 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // webpki cannot parse X.509 version 1. Such a certificate has the host in its common name, which `names`
-        // compares.
+        // webpki cannot parse X.509 version 1, so `Version1` handles it; `of` returns `None` for any other version.
+        // `verify` checks the CA's signature and the dates, and `names` compares the host with the common name.
         let verdict = match Version1::of(leaf) {
             Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).and_then(|()| match leaf.names(name) {
                 true => Ok(ServerCertVerified::assertion()),
@@ -174,7 +174,8 @@ impl ServerCertVerifier for ServerVerifier {
         };
         if let Err(error) = verdict {
             let is_accepted = match &error {
-                // The chain is valid. The name is irrelevant if `ssl.endpoint.identification.algorithm` is empty.
+                // The name is checked last, so the chain is valid. The name is irrelevant if
+                // `ssl.endpoint.identification.algorithm` is empty.
                 error if is_name_mismatch(error) => !self.checks_name,
                 _ => is_trusted_itself(leaf, &self.trusted, now) && (!self.checks_name || is_named(leaf, name)),
             };
@@ -182,6 +183,7 @@ impl ServerCertVerifier for ServerVerifier {
                 return Err(error);
             }
         }
+        // This fails if a configured revocation list has the certificate or a CA above it.
         revocation::check(leaf, intermediates, &self.trusted)?;
         Ok(ServerCertVerified::assertion())
     }

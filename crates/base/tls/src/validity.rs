@@ -59,8 +59,9 @@ pub fn valid_until(certificate: &[u8]) -> Option<i64> {
     Some(certificate.validity().not_after.timestamp())
 }
 
-/// The name and expiry time of the CA that expires first, among those between a certificate and its root. `known` has
-/// the certificates of the chain and of the trust store. All certificates are DER.
+/// The name and expiry time, in seconds since 1970, of the CA that expires first among those above a certificate,
+/// including the root. `known` has the certificates of the chain and of the trust store. All certificates are DER.
+/// Returns `None` if the certificate cannot be parsed, is self-signed, or has an issuer that is not in `known`.
 pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(String, i64)> {
     let parse = |der| x509_parser::parse_x509_certificate(der).ok().map(|(_, parsed)| parsed);
     let end = |certificate: &X509Certificate<'_>| certificate.validity().not_after.timestamp();
@@ -69,8 +70,8 @@ pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(Str
 
     let mut issuers = Vec::new();
     let mut current = &own;
-    // The limit ends a cycle of CAs that have signed each other.
-    // Follow the issuers up to a self-signed root, or to a certificate whose issuer is unknown.
+    // Follow the issuers up to a self-signed root, or to a certificate whose issuer is unknown. The limit on the length
+    // ends a cycle of CAs that have signed each other.
     while issuers.len() < known.len() && !is_issuer_of(current, current) {
         // While a CA is renewed, both of its certificates are known, and clients accept the later one.
         let Some(issuer) =

@@ -47,6 +47,8 @@ impl<'a> Version1<'a> {
         now: UnixTime,
     ) -> Result<(), Error> {
         let roots = trusted.iter().filter_map(|root| Some(x509_parser::parse_x509_certificate(root).ok()?.1));
+        // `is_authority` accepts a CA that may sign certificates, and any version 1 certificate, as Java does. A CA
+        // with name constraints is skipped, because this function does not enforce them.
         let mut issuers = roots.filter(|root| {
             root.subject().as_raw() == self.parsed.issuer().as_raw()
                 && is_authority(root)
@@ -65,6 +67,7 @@ impl<'a> Version1<'a> {
         if !issuers.any(|issuer| has_signed(&issuer, algorithms(), signed, signature)) {
             return Err(CertificateError::UnknownIssuer.into());
         }
+        // Only the certificate's own validity period is checked, and not that of its CA.
         check_dates(&self.parsed, now)
     }
 

@@ -84,8 +84,8 @@ enum Command {
 
 fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
-    // Java options that Kafka's scripts would read from the environment take effect first. This may execute the program
-    // again.
+    // JVM options in `KAFKA_OPTS` and similar variables, such as a trust store, take effect first. If a library needs
+    // one of them as an environment variable, this executes the program again with that variable.
     if let Err(failure) = terminal::java_options::apply(&words) {
         return failure.report();
     }
@@ -94,19 +94,21 @@ fn main() -> ExitCode {
         return code;
     }
 
-    // Search the raw arguments, so that the flag also applies to a usage error.
+    // Search the raw arguments, so that a usage error is reported as JSON too.
     let as_json = words.iter().any(|word| word == "--json");
     let report = if as_json { Failure::report_as_json } else { Failure::report };
     let (command, matches) = match arguments(words.clone()) {
         Ok((arguments, matches)) => (arguments.command, matches),
         Err(error) if let Some(failure) = missing_feature(&words, &error) => return report(failure),
-        // clap returns help and version texts as errors too, but only a real error goes to standard error. The JSON
-        // goes to standard output, and `exit` then prints clap's own message.
+        // clap returns help and version texts as errors too, but only a real error goes to standard error. `tell`
+        // writes the JSON to standard output, and `exit` then prints clap's own message.
         Err(error) if as_json && error.use_stderr() => {
             terminal::tell(&format!("{}\n", json!({ "error": summary(&error) })));
             error.exit()
         }
         Err(error) if error.kind() == clap::error::ErrorKind::DisplayHelp => {
+            // `arguments` has put no-break spaces into the examples, so that clap does not wrap them. `help::text`
+            // restores the ordinary spaces.
             terminal::tell(&help::text(&error));
             return ExitCode::SUCCESS;
         }
@@ -164,11 +166,13 @@ fn main() -> ExitCode {
     };
 
     let code = result.unwrap_or_else(report);
-    // If a broker has denied a request, this prints the commands that grant the missing ACLs.
+    // If the command has printed authorization errors, this prints the commands that grant the missing ACLs. It takes
+    // the names of the resources from `matches` where the errors lack them.
     terminal::grants::advise(&matches);
     code
 }
 
+/// The commands with their aliases, such as `topic` and `ls`, and with a help that lists them in groups.
 fn command_line() -> clap::Command {
     help::grouped(help::with_aliases(Arguments::command()))
 }
@@ -179,7 +183,9 @@ fn arguments(words: Vec<OsString>) -> Result<(Arguments, ArgMatches), clap::Erro
     let is_brief = words.len() < 2 || words.iter().any(|word| word == "-h");
     let command = if is_brief { help::brief(command_line()) } else { command_line() };
     let has_help = words.iter().any(|word| word == "--help" || word == "help");
+    // This keeps clap from wrapping the examples, so that they can be pasted.
     let command = if has_help { help::with_whole_examples(command) } else { command };
+    // `tips::improve` replaces the suggestion in clap's error if a better one is known.
     let matches =
         command.try_get_matches_from(&words).map_err(|error| tips::improve(error, &command_line(), &words))?;
     Ok((Arguments::from_arg_matches(&matches)?, matches))

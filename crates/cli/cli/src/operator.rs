@@ -88,16 +88,18 @@ impl Operator {
         let _loggers = observe::Loggers::start(&self.log)?;
         block_on(async {
             let mut stop = Stop::new()?;
-            // These are three clients of the same cluster, so that neither Connect nor a move of replicas delays the
-            // other work.
+            // The operator takes three clients of the same cluster, so that no kind of work delays another: one for
+            // topics and users, one for changes of a replication factor, which can take hours, and one for connectors.
             let cluster = || open(&self.kafka, &self.workers);
             let clusters = [cluster()?, cluster()?, cluster()?];
             let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
             let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
-            // The revocation lists need no CAs of their own, because the trust stores in use verify their signatures.
+            // The whole process enforces the revocation lists while the guard lives. The list of further CAs is empty,
+            // because the trust stores in use verify the lists' signatures.
             let enforce = |file: &str| tls::RevocationFile::open(&http_client::OsFiles, file, Vec::new());
             let _revocations = self.crl_file.as_deref().map(enforce).transpose().map_err(Failure::new)?;
-            // Problems with this process's certificates are only logged: `None` means that no broker gets a report.
+            // This task logs the process's expiring certificates and stale revocation lists. With `None`, it does not
+            // also report them to a broker.
             tokio::spawn(health::certificates::watch_own_process("the operator".to_owned(), None));
             let _server = match &self.metrics_listener {
                 Some(listener) => Some(operator.serve_metrics(listener.clone()).await.map_err(Failure::new)?),
@@ -153,6 +155,7 @@ impl Operator {
     }
 }
 
+/// Accepts the name of a Kubernetes object.
 fn name(text: &str) -> Result<String, &'static str> {
     operator::is_object_name(text).then(|| text.to_owned()).ok_or("expected lower-case letters, digits, `-` and `.`")
 }

@@ -21,8 +21,10 @@ const SYNONYMS: [(&[&str], &str); 11] = [
     (&["version"], "--version"),
 ];
 
-/// A command, the starts of flags that it lacks, and the way to do that.
+/// The tips for unknown flags. Each row has a command, prefixes of flags that a user may expect it to have, and a tip
+/// that says how to get the same result. The first row that matches is used.
 fn flag_tips() -> [(&'static str, &'static [&'static str], String); 19] {
+    // This text has a `vltava consume` command that writes a file, and a `vltava produce` command that loads it.
     let through_file = copy_through_file("SOURCE", "TARGET");
     let repartition = format!("a copy keeps each record's partition; create the target, and run {through_file}");
     let filter = format!("a copy has all records; to select some, run {through_file}, the first with --filter");
@@ -100,7 +102,8 @@ fn meant_command(root: &Command, word: &str, path: &[&str]) -> Option<String> {
     let is_about_records =
         |command: &str| path == ["topics"] && ["topics copy", "topics delete-records"].contains(&command);
     let paths: Vec<String> = match synonym {
-        // After a noun, other words are more likely misspelt subcommands of that noun.
+        // Any synonym counts as the first word. After a noun, only those about records do, as in `vltava topics read`.
+        // Other words are more likely misspelt subcommands of that noun.
         Some(command) if is_first || ["produce", "consume"].contains(&&*command) || is_about_records(&command) => {
             vec![command]
         }

@@ -19,6 +19,7 @@ impl ToolList {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         let mut names: Vec<&str> = kafka_tools::names().collect();
         names.sort_unstable();
+        // `print` shows either the report's lines or, with `--json`, a document of the fields from `set`.
         let mut report = Report::new();
         report.line("Run one as `vltava NAME`, or through a link to vltava with its name:");
         for name in names.iter() {

@@ -97,7 +97,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Adds a record, its headers as key and value.
+    /// Adds a record. Each header is a pair of a key and a value.
     pub fn append(
         &mut self,
         timestamp_ms: i64,
@@ -108,7 +108,8 @@ impl BatchBuilder {
         self.append_record(timestamp_ms, key, value, headers.iter().copied())
     }
 
-    /// Adds a record, its headers from an iterator.
+    /// Like `append`, but takes the headers from an iterator.
+    /// A record that does not fit into the batch is left out, and `build` then fails.
     pub fn append_record<'h>(
         &mut self,
         timestamp_ms: i64,
@@ -138,6 +139,7 @@ impl BatchBuilder {
         // The length prefix takes at most five bytes.
         output.reserve(length + 5);
         put_varint(output, length as i64);
+        // The record format defines no attribute bits.
         let record_attributes = 0;
         output.push(record_attributes);
         put_varint(output, timestamp_delta);

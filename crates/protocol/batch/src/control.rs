@@ -92,6 +92,7 @@ impl EndTransactionMarker {
             Some(ControlRecordType::Commit) => true,
             _ => return Ok(None),
         };
+        // As in the key, further bytes and newer versions are accepted.
         let Some(&[a, b, c, d, e, f, ..]) = value else {
             return Err(BatchError::Control("a transaction marker needs a version and a coordinator epoch"));
         };

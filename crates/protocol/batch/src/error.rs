@@ -137,13 +137,14 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// The error code for the response.
+    /// The error code for the response. Of these codes, a producer retries only CORRUPT_MESSAGE.
     pub fn code(&self) -> ErrorCode {
         match self {
             BatchError::Length(_) | BatchError::Magic(_) | BatchError::Crc { .. } => ErrorCode::CorruptMessage,
             BatchError::TooLarge { .. } | BatchError::UnpacksTooLarge { .. } => ErrorCode::MessageTooLarge,
             BatchError::UnknownCodec(_) | BatchError::ZstdNotAllowed => ErrorCode::UnsupportedCompressionType,
             BatchError::Records { timestamp: true, .. } => ErrorCode::InvalidTimestamp,
+            // These are failures of the code that builds a batch, not faults of a received one.
             BatchError::Pack { .. } | BatchError::Build => ErrorCode::UnknownServerError,
             BatchError::Incomplete { .. }
             | BatchError::OldFormat(_)

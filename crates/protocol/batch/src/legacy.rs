@@ -115,6 +115,7 @@ pub(crate) fn header(bytes: &[u8]) -> Result<Header, BatchError> {
         base_sequence: NO_SEQUENCE,
         count: 1,
     });
+    // `Header::new` describes format 2, so this puts in the message's own magic and CRC.
     Ok(header.with_format(prefix.magic, prefix.crc))
 }
 
@@ -140,6 +141,7 @@ fn invalid(index: i32, reason: &'static str) -> BatchError {
 
 /// The messages inside a wrapper's decompressed value.
 fn inner_messages(bytes: &[u8]) -> impl Iterator<Item = Result<Message<'_>, BatchError>> {
+    // `Batches::stored` accepts formats 0 and 1, and yields each message as a batch.
     Batches::stored(bytes).zip(0..).map(|(inner, index)| {
         let inner = inner.map_err(|_| invalid(index, "its length is wrong"))?;
         if !inner.is_legacy() || inner.codec() != Ok(Codec::None) {
@@ -150,6 +152,7 @@ fn inner_messages(bytes: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Batc
 }
 
 /// Converts a message or a wrapper to a batch of format 2 with the same records, offsets, timestamps and codec.
+/// `limit` bounds the decompression of a wrapper's value.
 pub(crate) fn upgrade(batch: &BatchView<'_>, limit: DecompressionLimit) -> Result<Bytes, BatchError> {
     // The new batch gets a new CRC, which would hide corruption.
     batch.check_crc()?;
@@ -164,6 +167,7 @@ pub(crate) fn upgrade(batch: &BatchView<'_>, limit: DecompressionLimit) -> Resul
     let value = if codec == Codec::Lz4 && batch.magic() == 0 { repair_lz4_header(value) } else { Cow::Borrowed(value) };
     let inner = Unpacker::new(codec, &value, limit)?.read_to_end()?;
 
+    // The first `?` is for a wrapper without messages, and the second for an invalid message, which ends the iteration.
     let last = inner_messages(&inner).last().ok_or_else(|| invalid(0, "a compressed message is empty"))??;
     // The wrapper has the absolute offset of the last message, so the difference makes the relative offsets of format 1
     // absolute. In format 0 they are absolute already, and must agree with the wrapper.

@@ -161,6 +161,7 @@ fn walk<'a>(
     limit: DecompressionLimit,
     mut visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
 ) -> Result<Frames<'a>, BatchError> {
+    // This rejects record formats 0 and 1.
     batch.check_current_format()?;
     let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
     let mut frames = Frames::new(codec, batch.body(), limit)?;
@@ -246,7 +247,8 @@ impl<'a> Frames<'a> {
                 Ok(Some(Frame { body, size: before - after.len() }))
             }
             Frames::Packed { unpacker, buffer, start, end } => {
-                // The length prefix is decompressed first, because it tells how much more is needed.
+                // The length prefix is decompressed first, because it tells how much more is needed. At the end of the
+                // input, `fill` succeeds with fewer bytes than wanted, so each call is followed by a check.
                 fill(unpacker, buffer, start, end, LENGTH_BYTES)?;
                 if start == end {
                     return Ok(None);

@@ -151,8 +151,8 @@ impl Retained {
     }
 
     /// Appends the batch with its retained records and its original codec. At least one record must be retained, and
-    /// `records` must be the input of [`Retained::filter`]. `horizon` is the new delete horizon for its tombstones and
-    /// markers, if any. An existing horizon is kept.
+    /// `records` must be the input of [`Retained::filter`]. `horizon` is the new delete horizon, the time after which
+    /// compaction may remove its tombstones and markers. With `None`, the batch keeps any horizon that it has.
     pub fn write(
         &self,
         batch: &BatchView<'_>,
@@ -169,10 +169,12 @@ impl Retained {
             body = &rebased;
         }
         if codec != Codec::None {
+            // `pack` compresses. A batch does not store its compression level, so this uses the codec's default.
             packed = pack(Compression::new(codec), body)?;
             body = &packed;
         }
 
+        // With `LogAppendTime`, the header's value is the timestamp of every record, so it must stay.
         let max_timestamp = match batch.timestamp_type() {
             TimestampType::CreateTime => self.max_timestamp,
             TimestampType::LogAppendTime => batch.max_timestamp(),

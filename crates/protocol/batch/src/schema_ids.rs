@@ -124,10 +124,11 @@ impl<'j> SchemaScan<'j> {
 }
 
 impl Accepted {
-    /// Checks the schema of one key or value, which a record header names, or else the start of `bytes`.
+    /// Checks the schema of `bytes`, the key or the value of the batch's record at `index`. A record header names the
+    /// schema, or else the start of `bytes` does. The judge learns of any problem, so nothing is returned.
     ///
     /// Only the last header with the name counts, because a serializer adds its own behind any that the application has
-    /// forwarded from another topic. If that header is null, deserializers read the prefix.
+    /// forwarded from another topic. If that header is null, deserializers read the start of `bytes`.
     #[inline(always)]
     fn visit(
         &mut self,

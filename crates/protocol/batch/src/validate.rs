@@ -136,7 +136,8 @@ pub fn validate_produce_streaming(
 }
 
 /// Like [`validate_produce_streaming`], and passes each record to the scan, which checks its schema ids, in the same
-/// walk. If the result is `Ok`, the scan has seen all records. Whether it accepts them does not change the result.
+/// pass over the records. If the result is `Ok`, the scan has seen all records, some perhaps twice. Whether it accepts
+/// them does not change the result: the caller acts on that.
 pub fn validate_produce_scanning(
     records: &Bytes,
     rules: &ProduceRules,
@@ -153,22 +154,25 @@ pub fn validate_produce_scanning(
     batch.check_crc()?;
     check_header(batch.header())?;
 
-    // `by_ratio` depends on the compressed size, and guards against decompression bombs. Only the fast path may stream
-    // up to `max_streamed_bytes`. All other work uses `limit`.
+    // `by_ratio` depends on the compressed size, and guards against decompression bombs. Only the fast path,
+    // `accept_records`, may stream up to `max_streamed_bytes`. All other work uses `limit`.
     let by_ratio = DecompressionLimit::for_packed(batch.body().len());
     let at_most = |bytes| by_ratio.min(DecompressionLimit::bytes(bytes));
     let limit = at_most(rules.max_unpacked_bytes);
-    // The walk is compiled twice, so that a topic without schema validation has no branch for it in each record.
+    // The pass is compiled twice, so that a topic without schema validation has no branch for it in each record.
     let accepted = match scan.as_deref_mut() {
         None => accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms, |_, _| {}),
         Some(scan) => accept_and_scan_records(&batch, rules, at_most(max_streamed_bytes), now_ms, scan),
     };
+    // The fast path gives up on any error, and on compressed data that some client could not decompress. The slow path
+    // then reads the batch again from its start, and reports the errors.
     let found = match accepted {
         Some(found) => found,
         None => check_records(&batch, rules, limit, now_ms, scan)?,
     };
 
-    // The limit applies only to compressed batches. `max.message.bytes` already bounds the records of the others.
+    // The limit applies only to compressed batches. `max.message.bytes` already bounds the records of the others. The
+    // key's default counts as no limit, which saves this further pass.
     if codec != Codec::None && rules.max_record_bytes < NO_RECORD_LIMIT {
         check_record_sizes(&batch, rules.max_record_bytes, limit)?;
     }
@@ -313,6 +317,7 @@ fn accept_records(
 ) -> Option<Found> {
     let mut found = Found::EMPTY;
     let max_buffered = usize::try_from(rules.max_unpacked_bytes).unwrap_or(usize::MAX);
+    // `walk_directly` also returns `None` for a batch that it cannot read, or that some client could not decompress.
     walk_directly(batch, limit, max_buffered, |index, record| {
         visit(index, &record);
         let timestamp = found.add(index, &record, batch);
@@ -405,6 +410,8 @@ fn refuse(
             )));
         }
     } else if header.timestamp_type() == TimestampType::LogAppendTime {
+        // This is reached only if the topic has LogAppendTime, or the record has no timestamp. Otherwise the producer's
+        // timestamp type is replaced with the topic's.
         return Some(Violation::Timestamp("type LogAppendTime must not be set by producers".to_owned()));
     }
     None

@@ -110,7 +110,8 @@ impl std::fmt::Debug for BatchView<'_> {
     }
 }
 
-/// Checks the magic of the batch that starts here, and returns its size from the length field.
+/// Checks that the batch that starts here has format 2, and returns its whole size. That is its length field plus
+/// `LOG_OVERHEAD`, the 12 bytes of the base offset and of that field. The end of the batch may be missing.
 #[inline]
 fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let incomplete = || BatchError::Incomplete { needed: HEADER_LENGTH, available: bytes.len() };
@@ -118,7 +119,8 @@ fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
         return Err(incomplete());
     };
     let length = i32::from_be_bytes(*length);
-    // No record format has ever had an entry shorter than 14 bytes.
+    // The shortest entry of any record format has 14 bytes. It is a message of format 0: a CRC, a magic, attributes,
+    // and the lengths of an empty key and value.
     if length < 14 {
         return Err(BatchError::Length(length));
     }

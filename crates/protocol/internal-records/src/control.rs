@@ -11,7 +11,7 @@ pub use wire::{
     EndTxnMarker, KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
 };
 
-/// The version of the key, and of all values that are written.
+/// The version in which keys and transaction markers are written. Other values use their own `version` field.
 pub const WRITTEN_VERSION: i16 = 0;
 
 /// The type of a control record.
@@ -147,6 +147,8 @@ impl ControlRecord {
             ControlRecord::KRaftVersion(level) => level.to_bytes(level.version)?,
             ControlRecord::Voters(voters) => voters.to_bytes(voters.version)?,
             ControlRecord::Unknown(code) => {
+                // The value of an unknown type was not kept, so it cannot be written. The error's `version` has the
+                // type's code.
                 return Err(EncodeError::UnsupportedVersion { message: "unknown control record", version: *code });
             }
         };

@@ -185,6 +185,8 @@ fn value(
         Type::Int64 => Described::Int(i64::from_be_bytes(reader.fixed()?)),
         Type::Float64 => Described::Float(f64::from_be_bytes(reader.fixed()?)),
         Type::Uuid => Described::Uuid(Uuid::from_bytes(reader.fixed()?)),
+        // The length prefix of a string has 16 bits, and that of bytes or an array 32. In a flexible version, which
+        // `described` has set in the reader, both are varints. `None` is null.
         Type::String => match reader.text_length()? {
             Some(length) => Described::Text(reader.text(length)?),
             None => Described::Null,

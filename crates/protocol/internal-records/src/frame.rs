@@ -18,7 +18,7 @@ pub trait Framed: Message {
     const NUMBER: i16;
 }
 
-/// The frame of a record of this type, its fields written by `fields`.
+/// Encodes a record in its frame. `number` is the record's type, and `fields` writes its fields in `version`.
 pub(crate) fn encode(
     number: i16,
     version: i16,

@@ -72,7 +72,7 @@ pub const fn highest_version(type_id: i16, metadata_version_level: i16) -> i16 {
             DIRECTORIES.. => 1,
             _ => 0,
         },
-        // Every other record type is written in version 0.
+        // The other types are written in version 0 at every level.
         _ => 0,
     }
 }

@@ -13,7 +13,7 @@ pub fn emit_api_table(messages: &[Message], target: &Target) -> Result<String, S
     Ok(out)
 }
 
-/// Source of the enum `ApiKey`, for a part of the messages of `Api`.
+/// Source of the enum `ApiKey`. The caller passes only the messages of the APIs that this enum covers.
 pub fn emit_api_keys(messages: &[Message]) -> Result<String, String> {
     let mut out =
         "/// The APIs that the client library exposes. It gets no new variants; [`Api`] is complete.\n".to_owned();

@@ -73,6 +73,7 @@ fn emit_read(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     }
 
     writeln!(out, "unknown_tags: Default::default(),\n}};")?;
+    // The generated closure reads the value of a known tag and returns true. `tagged_fields` returns the other tags.
     writeln!(out, "value.unknown_tags = r.tagged_fields(&mut |tag, r| {{\nmatch tag {{")?;
     for member in tagged {
         // Only tagged fields are listed, so the fallback 0 is never used.
@@ -104,12 +105,15 @@ fn get(member: &Member<'_>, shape: &Shape<'_>) -> String {
 }
 
 /// Generates `write`: the ordinary fields in order, then the tagged ones.
+/// The generated method serves all versions of the struct.
 fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     writeln!(out, "fn write(&self, w: &mut g::Writer, v: i16) -> g::Result<(), g::EncodeError> {{")?;
     for member in &shape.fields {
         let field = member.field;
+        // `condition` is the source of a test on `v`, or `None` if all versions of the struct have the field.
         let condition = shape.condition(field.versions);
-        // In a version that lacks the field, `absent` fails unless it has its default. An ignorable field is dropped.
+        // In a version that lacks the field, `g::absent` fails unless it has its default, so that no value is lost.
+        // Kafka's schema marks a field as `ignorable` if its value may be dropped there.
         let absent = (!field.ignorable).then(|| format!("g::absent({}, {:?}, v)?;", is_default(member), field.name));
         match (field.tag, condition, absent) {
             (None, None, _) => writeln!(out, "{}", put(member, shape))?,
@@ -123,10 +127,12 @@ fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         }
     }
 
+    // Only a struct with a flexible version (KIP-482) has tagged fields.
     if !shape.is_flexible() {
         return writeln!(out, "Ok(())\n}}");
     }
 
+    // `tagged_fields` takes each field's tag, whether to write it, and its value. It merges in the unknown tags.
     writeln!(out, "w.tagged_fields(v, &[")?;
     let mut tagged: Vec<&Member<'_>> = shape.fields.iter().filter(|member| member.field.tag.is_some()).collect();
     // The wire format requires ascending tags.
@@ -137,6 +143,7 @@ fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
             shape.condition(member.field.versions).map_or(String::new(), |condition| format!("{condition} && "));
         // A tagged field is omitted while it has its default, unless the schema marks it `always`.
         let present = if member.field.always { "true".to_owned() } else { format!("!({})", is_default(member)) };
+        // The wrapper writes the null marker of a tagged struct, which differs from that of an untagged one.
         let value = match member.field.is_nullable_tagged_struct() {
             true => format!("&g::TaggedStruct(&self.{})", member.name),
             false => format!("&self.{}", member.name),

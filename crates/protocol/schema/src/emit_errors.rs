@@ -19,7 +19,8 @@ fn is_error_code(field: &Field) -> bool {
 }
 
 /// Generates `see_errors` for one struct, unless neither it nor a nested struct has an error code.
-/// The generated method passes each error code other than 0 to `see`.
+/// The generated method passes each error code other than 0 to `see`, so that a broker can count a response's errors
+/// for its metrics. `shape` describes the generated Rust struct, and pairs each of its members with a protocol field.
 pub(crate) fn emit_errors(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     if !shape.fields.iter().any(|member| is_error_code(member.field) || has_error_codes(&member.field.children)) {
         return Ok(());

@@ -29,12 +29,12 @@ pub(crate) struct Member<'a> {
     pub field: &'a Field,
     /// The field's name in Rust.
     pub name: String,
-    /// The nested struct's name, if the field holds structs.
+    /// The nested struct's name, if the field holds structs. Otherwise it is empty.
     pub holds: String,
 }
 
 impl Shape<'_> {
-    /// Whether any version has tagged fields.
+    /// Whether the message has a flexible version, which is one with tagged fields (KIP-482).
     pub fn is_flexible(&self) -> bool {
         !self.message.flexible.is_empty()
     }
@@ -119,10 +119,12 @@ fn tag_number(field: &Field) -> Option<u32> {
 }
 
 /// Generates the module of one message: all its structs, and the `Message` impl of the top-level one.
+/// `target.runtime` is the path of the codec's support code, as seen from the crate that includes the module.
 fn emit_module(out: &mut String, message: &Message, module: &str, target: &Target) -> std::fmt::Result {
     let name = &message.name;
     writeln!(out, "/// `{name}` and the structs nested in it.")?;
     writeln!(out, "#[allow(unused_variables)]")?;
+    // The generated code reaches its runtime support, such as the trait `Message`, under the name `g`.
     writeln!(out, "pub mod {module} {{\n    use {} as g;", target.runtime)?;
 
     let mut shapes = Vec::new();
@@ -132,9 +134,13 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
     for shape in &shapes {
         emit_struct(out, shape)?;
         emit_codec(out, shape)?;
+        // These are the getters and setters of Vltava's own tagged fields.
         emit_accessors(out, shape)?;
+        // The sample is how tests fill the struct, with every field that a version has.
         emit_sample(out, shape)?;
         if reports_errors {
+            // This generates `see_errors`, which passes each error code other than 0 to a callback. `each_error` below
+            // calls it.
             emit_errors(out, shape)?;
         }
     }
@@ -148,7 +154,7 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
          const VERSIONS: ::core::ops::RangeInclusive<i16> = {first}..={last};\n\
          const FLEXIBLE_SINCE: Option<i16> = {flexible};"
     )?;
-    // Versions that lack the field ignore it.
+    // These methods exist if any version has the field. Encoding a version without it omits the value.
     if message.fields.iter().any(|field| field.name == "ThrottleTimeMs") {
         writeln!(out, "fn throttle_time_ms(&self) -> i32 {{ self.throttle_time_ms }}")?;
         writeln!(out, "fn set_throttle_time_ms(&mut self, ms: i32) {{ self.throttle_time_ms = ms; }}")?;

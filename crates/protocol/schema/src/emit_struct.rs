@@ -37,7 +37,8 @@ pub(crate) fn emit_struct(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// How a test fills the struct: every field that the version has, and nothing else.
+/// Generates the struct's `Sample` impl, with which tests build a random value for a version. A field that the version
+/// lacks gets its default, as it would from decoding, so the value survives a round trip.
 pub(crate) fn emit_sample(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     writeln!(
         out,
@@ -47,8 +48,10 @@ pub(crate) fn emit_sample(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     )?;
     for member in &shape.fields {
         let field = member.field;
+        // A field is an `Option` if it is nullable in any version, or holds record batches.
         let value = if field.is_option() {
-            // `condition` is the source of a test on the version `v`, or `None` if it would always hold.
+            // `nullable` sometimes gives null if its first argument is true, which it is in the versions that allow
+            // null. `condition` is the source of a test on the version `v`, or `None` if it would always hold.
             format!("s.nullable({}, v)", shape.condition(field.nullable).unwrap_or_else(|| "true".to_owned()))
         } else {
             "s.value(v)".to_owned()
@@ -63,6 +66,8 @@ pub(crate) fn emit_sample(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         };
         writeln!(out, "{}: {value},", member.name)?;
     }
+    // The sampler may add tagged fields that the schema does not know, but only in a flexible version, which can encode
+    // them.
     if shape.is_flexible() {
         let flexible = shape.condition(shape.message.flexible).unwrap_or_else(|| "true".to_owned());
         writeln!(out, "unknown_tags: s.unknown_tags({flexible}),")?;

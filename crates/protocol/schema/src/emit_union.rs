@@ -29,15 +29,20 @@ pub fn emit_union(union: &Union<'_>, messages: &[&Message], target: &Target) -> 
 }
 
 /// Generates the enum, its methods, the conversions from each message, and sample values for tests.
+/// A message is a record's definition in the schema. In the generated code, `r` is a reader, `w` a writer and `v` the
+/// version.
 fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Target) -> fmt::Result {
     let name = union.name;
+    // This is the path of the codec's module in the generated code.
     let runtime = &target.runtime;
     let numbered = union.numbered;
     let variant = |message: &&Message| message.name.strip_suffix(union.suffix).unwrap_or(&message.name).to_owned();
-    // Generates one line for each message. `line` gets the variant's name, the struct's path and the record type.
+    // Generates one line for each message. `line` gets the variant's name, the struct's path and the message's number.
     let each = |line: &dyn Fn(&str, &str, i16) -> String| -> String {
         let lines = messages.iter().map(|message| {
+            // Each message's struct is generated in a module with the message's name in snake case.
             let path = format!("{}::{}", snake_case(&message.name), message.name);
+            // The number is the record type. Only a message that the schema marks as `header` or `data` has none.
             line(&variant(message), &path, message.number.unwrap_or(-1))
         });
         lines.collect::<Vec<_>>().join("\n")
@@ -91,6 +96,8 @@ fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Tar
         ))
     )?;
 
+    // In `samples`, the sampler `s` makes up the field values, and `version` picks one of a record's versions. Each
+    // sample comes with the version that it was made for.
     writeln!(
         out,
         "#[cfg(any(test, feature = \"arbitrary\"))]\nimpl {name} {{\n\

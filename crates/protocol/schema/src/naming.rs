@@ -82,6 +82,7 @@ impl StructNames {
                     grown = true;
                 }
             }
+            // Either all names are unique, or those that collide already use their whole path.
             if !grown {
                 return StructNames { names, next: 0 };
             }
@@ -100,6 +101,7 @@ impl StructNames {
 fn collect(fields: &[Field], parents: &[String], paths: &mut Vec<Vec<String>>) {
     for field in fields.iter().filter(|field| field.holds_struct()) {
         let name = pascal_case(&field.name);
+        // Any other field that holds a struct is an array of structs.
         let name = if field.kind == Type::Struct { name } else { singular(&name) };
         let mut path = parents.to_vec();
         path.push(name);

@@ -36,8 +36,10 @@ pub fn parse(text: &str) -> Result<Vec<Section>, ParseError> {
     Ok(sections)
 }
 
-/// The same, but each field keeps the versions that its line states, also those that its message does not have.
+/// Like `parse`, but each field keeps the versions that its line states, also those that its message does not have,
+/// such as the versions that Kafka 4 has removed.
 pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
+    // This section has no title, and takes the items before the first heading. Empty sections are dropped at the end.
     let mut sections = vec![Section::default()];
     let mut current: Option<Item> = None;
     let mut comments = Vec::new();
@@ -50,7 +52,8 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
             continue;
         }
 
-        // Comment lines belong to the line directly below them. A blank line discards them.
+        // Comment lines belong to the line directly below them. A blank line discards them, and so do a heading and a
+        // message's line.
         let comment = std::mem::take(&mut comments).join(" ");
         if content.is_empty() {
             continue;
@@ -73,6 +76,7 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
         } else if let Some(name) = content.strip_prefix("fixed ") {
             current = Some(Item::Layout(Layout { name: name.trim().to_owned(), comment, parts: Vec::new() }));
         } else {
+            // A message that is marked `removed` gives `None`, so no field may follow it.
             current = parse_message(content).map_err(at)?.map(Item::Message);
         }
     }
@@ -231,7 +235,9 @@ fn parse_attribute(field: &mut Field, attribute: &str) -> Result<(), String> {
     match word {
         "null" => field.nullable = parse_versions(value)?,
         "default" => field.default = Some(value.to_owned()),
+        // The value may be dropped silently in a version that lacks the field.
         "ignorable" => field.ignorable = true,
+        // The tagged field is written even if it has its default value.
         "always" => field.always = true,
         // `flexible none` keeps a field's length fixed-size in flexible versions.
         "flexible" => field.never_compact = parse_versions(value)?.is_empty(),

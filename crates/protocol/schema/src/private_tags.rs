@@ -33,6 +33,8 @@ pub(crate) fn parse_tag(line: &str, comment: &str) -> Result<Option<PrivateTag>,
         match (&clause[..], &tag.kind) {
             // `of X` names the number X instead of after the field, so that differently named fields can share it.
             (["of", name], _) => tag.tag_name = (*name).to_owned(),
+            // With `exact`, bytes after the value make it malformed. With `utf8`, a flag whose value is not UTF-8 is
+            // false. `limit` bounds the array elements and unknown tagged fields of a message.
             (["exact"], PrivateType::Fixed(_) | PrivateType::Data(_)) => tag.is_exact = true,
             (["utf8"], PrivateType::Flag) => tag.kind = PrivateType::Utf8Flag,
             (["limit", count], PrivateType::Data(_)) => {
@@ -67,6 +69,7 @@ fn integer(text: &str) -> Result<&'static str, String> {
 }
 
 /// Parses a line of a `fixed` struct, and appends the part.
+/// A value may end before any part that is `optional`.
 pub(crate) fn parse_part(layout: &mut Layout, line: &str, comment: &str) -> Result<(), String> {
     let (name, kind, is_optional) = match line.split_whitespace().collect::<Vec<_>>()[..] {
         [name, kind] => (name, kind, false),
@@ -169,16 +172,18 @@ pub(crate) fn emit_accessors(out: &mut String, shape: &Shape<'_>) -> fmt::Result
     writeln!(out, "}}")
 }
 
-/// Generates the getter and the setter of one private tag. A type that can be malformed also gets `has_…`.
+/// Generates the getter and the setter of one private tag. The getter of a `fixed` or `data` tag fails in the same way
+/// for an absent and for a malformed value, so these types also get `has_…`.
 fn emit_accessor(out: &mut String, tag: &PrivateTag) -> fmt::Result {
     let PrivateTag { number, is_exact, comment, .. } = tag;
     let name = snake_case(&tag.name);
-    // The first two arguments of each codec function: the struct's raw tagged fields, and the number.
+    // The generated code calls functions of the codec's module `g::private`. Their first two arguments are the struct's
+    // raw tagged fields, and the tag's number.
     let tag_args = format!("self.unknown_tags, {number}");
     let is_present = format!("bytes(&{tag_args}).is_some()");
     let limit = tag.max_elements.map_or("usize::MAX".to_owned(), |count| count.to_string());
 
-    // The getter's return type, and its call into the codec.
+    // The getter's return type, and its call into the codec. A flag is true if its field is present.
     let (result, get) = match &tag.kind {
         PrivateType::Flag => ("bool".to_owned(), is_present.clone()),
         PrivateType::Utf8Flag => ("bool".to_owned(), format!("text(&{tag_args}).is_some()")),

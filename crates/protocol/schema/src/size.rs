@@ -26,6 +26,7 @@ fn struct_size(message: &Message, fields: &[Field], version: i16) -> usize {
 /// The minimum size of one untagged field. An empty string, byte sequence or array has only its length, which takes one
 /// byte in the compact form.
 fn field_size(message: &Message, field: &Field, version: i16, flexible: bool) -> usize {
+    // The compact form has a varint length. A message's definition can exempt a field from it in flexible versions.
     let compact = flexible && !field.never_compact;
     match &field.kind {
         Type::Bool | Type::Int8 => 1,

@@ -117,8 +117,9 @@ impl<K: Ord, V> SharedMap<K, V> {
         Iter { stack }
     }
 
-    /// Calls `each(key, older value, newer value)` for every key whose value is not the `same` in both, in the order of the keys.
-    /// A value is `None` if its map lacks the key.
+    /// Calls `each(key, older value, newer value)` for every key whose value is not the `same` in both maps, in the
+    /// order of the keys. `self` is the older map. A value is `None` if its map lacks the key. Entries in shared
+    /// subtrees count as unchanged, without a call of `same`.
     pub fn differences<'m>(
         &'m self,
         newer: &'m Self,
@@ -167,6 +168,7 @@ impl<K: Ord, V> SharedMap<K, V> {
                     each(&a.key, Some(&a.value), None);
                     old.skip();
                 }
+                // The new key precedes all that is left of the older map, so it was added.
                 (_, Some(Step::Entry(b))) => {
                     each(&b.key, None, Some(&b.value));
                     new.skip();

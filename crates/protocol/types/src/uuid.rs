@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// 128 bits, compared and ordered as Kafka does by the unsigned halves.
+/// 128 bits, ordered as one unsigned number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Uuid(u128);
 
@@ -96,6 +96,7 @@ impl FromStr for Uuid {
 
     fn from_str(text: &str) -> Result<Uuid, InvalidUuid> {
         let invalid = || InvalidUuid(text.to_owned());
+        // Base64 with padding is accepted too.
         let trimmed = text.trim_end_matches('=');
         if trimmed.len() != CHARACTERS {
             return Err(invalid());

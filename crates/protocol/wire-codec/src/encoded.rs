@@ -28,13 +28,14 @@ impl Encoded {
     }
 
     /// The message in one buffer. This copies it if it has more than one piece.
+    /// Fails if a piece is a file slice.
     pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
         match self.pieces.as_slice() {
             [] => return Ok(Bytes::new()),
             [Piece::Bytes(only)] => return Ok(only.clone()),
             _ => {}
         }
-        // A deferred piece is a slice of a file, whose bytes only the sender can supply.
+        // A deferred piece has only the index of a file slice. The code that writes to the socket has its bytes.
         if self.pieces.iter().any(|piece| matches!(piece, Piece::Deferred(_))) {
             return Err(EncodeError::Deferred);
         }

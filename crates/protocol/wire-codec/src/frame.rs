@@ -82,6 +82,7 @@ pub fn request_frame<R: Request>(
     request: &R,
 ) -> Result<Encoded, EncodeError> {
     let mut writer = Writer::with_capacity(TYPICAL_SIZE);
+    // The length is known only after encoding, so its four bytes are reserved here and set by `fill_length`.
     writer.reserve_length();
     let header = RequestHeader {
         request_api_key: R::CODE,
@@ -113,7 +114,8 @@ pub fn split_request(frame: Bytes) -> Result<(Api, RequestHeader, Reader), Decod
     Ok((api, header, reader))
 }
 
-/// The same as [`split_request`], with the [`Request::API`] of the request.
+/// The same as `split_request`, but returns an `ApiKey`. That enum has no variants for the newest APIs, so an older key
+/// stands in for each of them, as in `Request::API`.
 pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Reader), DecodeError> {
     let (api, header, body) = split_request(frame)?;
     let key = ApiKey::of_request(api.code()).ok_or(DecodeError::UnknownApi(api.code()))?;

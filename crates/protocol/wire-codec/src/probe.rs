@@ -6,7 +6,7 @@ use crate::error::{DecodeError, EncodeError};
 use crate::message::Message;
 use crate::sampler::{Sample, Sampler};
 
-/// The type-erased operations that tests need on a message.
+/// The type-erased operations that tests need on a message. The `i16` of each is the version to encode or decode.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
     /// The message's name.

@@ -16,7 +16,7 @@ pub const MAX_TEXT_LENGTH: usize = i16::MAX as usize;
 /// The maximum initial allocation for an array. It grows beyond that only as its elements are decoded.
 const INITIAL_ARRAY_BYTES: usize = 64 * 1024;
 
-/// A copied text counts as one element for each so many bytes, so that the limits on elements also bound the copies.
+/// A copied text counts as one element per this many bytes, so that the limits on elements also bound the copies.
 const COPIED_BYTES_PER_ELEMENT: usize = 512;
 
 /// A position in received bytes.
@@ -263,6 +263,7 @@ impl Reader {
     }
 
     /// Reads the count and the tagged fields, each a tag, a size and a value. The tags must be strictly ascending.
+    /// `known` and the result are as in `tagged_fields`. After an error, the reader must not be used any further.
     fn present_tags(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
@@ -286,9 +287,11 @@ impl Reader {
             let value_end = self.position + size;
             self.end = value_end;
             if !known(tag, self)? {
+                // An unknown field is kept in memory, so it counts against the limits like an array element.
                 self.charge_memory::<(u32, Bytes)>(1)?;
                 unknown.push(tag, self.take(size)?);
             }
+            // `known` must consume the whole value.
             if self.position != value_end {
                 return Err(DecodeError::TagSize(tag));
             }

@@ -54,7 +54,7 @@ impl Sampler {
         self.bits() & 1 == 1
     }
 
-    /// A value.
+    /// A random value for this version of the message.
     pub fn value<T: Sample>(&mut self, version: i16) -> T {
         T::sample(self, version)
     }

@@ -169,6 +169,7 @@ impl Writer {
 
     /// The elements of an array. The buffer grows once for all of them, because each doubling would copy it.
     pub(crate) fn elements<T: Value>(&mut self, elements: &[T], version: i16) -> Result<(), EncodeError> {
+        // The estimate is each element's minimum size, plus its record batches that are small enough to be copied.
         let mut bytes = elements.len() * T::minimum_size(version, self.flexible);
         for element in elements {
             bytes += element.copied_record_bytes();
@@ -222,11 +223,13 @@ impl Writer {
         self.present_tags(version, known, unknown)
     }
 
-    /// Writes the count and the tagged fields, if at least one is set.
+    /// Writes the count and the tagged fields, if at least one is set. `unknown` has the fields that the schema lacks,
+    /// as their tags and raw bytes. The protocol requires ascending tags, so the two sorted lists are merged.
     fn present_tags(&mut self, version: i16, known: &[KnownTag<'_>], unknown: &UnknownTags) -> Result<(), EncodeError> {
         let mut unknown = unknown.as_slice();
         if !self.flexible {
-            // Unknown fields would be lost in this version. The generated code has checked the known ones already.
+            // Only flexible versions have tagged fields, so the unknown ones would be lost. The generated code has
+            // already checked the known ones against the version.
             return if unknown.is_empty() { Ok(()) } else { Err(EncodeError::TagsAbsent(version)) };
         }
 

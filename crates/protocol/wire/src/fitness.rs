@@ -135,7 +135,7 @@ impl Report {
 pub type Reports = BTreeMap<NodeId, Report>;
 
 impl FitnessData {
-    /// A message with these reports.
+    /// Converts these reports to the content of the tagged field. `reports` is the inverse.
     pub fn of<'r>(reports: impl IntoIterator<Item = (&'r NodeId, &'r Report)>) -> FitnessData {
         let problem = |problem: &Problem| fitness_data::Problem {
             cause: problem.cause as i8,

@@ -27,9 +27,10 @@ pub struct Relocation {
     pub to: usize,
 }
 
-/// The next move that relieves a directory which is 80 % full. It fills no other above 75 %.
+/// The next move out of a directory that is at least `FULL_PERCENT` (80 %) full. The aim is `RELIEVED_PERCENT` (75 %),
+/// and the move fills no other directory above that. `None` if no directory is full, or no replica is suitable.
 pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
-    // The target is the directory with the most space. A cordoned one takes no new replicas.
+    // The target is the uncordoned directory that can take the most bytes before it reaches `RELIEVED_PERCENT`.
     let open = directories.iter().enumerate().filter(|(_, directory)| !directory.is_cordoned);
     let (to, free_capacity) = open
         .map(|(to, directory)| (to, directory.disk.free_up_to(RELIEVED_PERCENT)))
@@ -39,7 +40,8 @@ pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
         directories.iter().enumerate().filter(|(_, directory)| directory.disk.used_percent() >= FULL_PERCENT);
     full.find_map(|(from, directory)| {
         let excess = directory.disk.used_above(RELIEVED_PERCENT);
-        // The replica must be worth its move, and fit into the target.
+        // The replica must be worth its move, and fit into the target. A full directory has no free capacity, so it is
+        // never its own target.
         let fitting = directory
             .sizes
             .iter()

@@ -70,6 +70,7 @@ impl Disks {
     /// Takes one disk for each log directory.
     /// Directories that share a file system are merged, so that its space counts once.
     pub fn new(mut disks: Vec<Disk>) -> Disks {
+        // The order is by size, file system id and free space, so directories that share their space become adjacent.
         disks.sort_unstable();
         disks.dedup_by(|next, kept| {
             if !next.is_same(*kept) {
@@ -77,8 +78,8 @@ impl Disks {
             }
             // The file system takes new replicas if any of its directories does.
             kept.is_cordoned &= next.is_cordoned;
-            // Each directory has its own segments, so the evictable bytes add up. Without an id, they may also be on
-            // another disk, and are left out.
+            // Each directory has its own segments, so the evictable bytes add up. Without an id, `next` may be a
+            // separate disk with similar figures, so its evictable bytes are left out.
             if next.file_system_id.is_some() {
                 kept.evictable_bytes = kept.evictable_bytes.saturating_add(next.evictable_bytes);
             }
@@ -87,7 +88,7 @@ impl Disks {
         Disks(disks)
     }
 
-    /// Those that take new replicas, as one.
+    /// The disks that are not cordoned, added up to one.
     pub fn sum(&self) -> Disk {
         sum_of(self.open().copied())
     }
@@ -105,12 +106,12 @@ impl Disks {
         self.0.iter().map(|disk| disk.used_percent()).max().unwrap_or(0)
     }
 
-    /// The bytes that they take together until each is this full.
+    /// The bytes that the uncordoned disks can take together until each is this full.
     pub fn free_up_to(&self, percent: u64) -> u64 {
         self.open().map(|disk| disk.free_up_to(percent)).fold(0, u64::saturating_add)
     }
 
-    /// The most that one of them takes until it is this full.
+    /// The most bytes that a single uncordoned disk can take until it is this full.
     pub fn most_free_up_to(&self, percent: u64) -> u64 {
         self.open().map(|disk| disk.free_up_to(percent)).max().unwrap_or(0)
     }

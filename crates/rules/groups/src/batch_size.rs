@@ -11,14 +11,16 @@ use types::ErrorCode;
 
 use crate::{GroupOptions, GroupRecord};
 
-/// Fails with MESSAGE_TOO_LARGE if the group's records do not fit, and notes that.
+/// Fails with MESSAGE_TOO_LARGE if the group's records do not fit, and counts the rejection for the operator.
+/// Two limits apply: `max_record_bytes`, the offsets topic's `max.message.bytes`, to the batch after compression, and
+/// `max_uncompressed_bytes`, up to which a batch can always be loaded again, to its size before compression.
 pub(crate) fn check(
     options: &GroupOptions,
     rejections: &Rejections,
     group_id: &str,
     records: &[GroupRecord],
 ) -> Result<(), ErrorCode> {
-    // The estimate is cheap and generous, so it can only accept.
+    // The estimate is cheap and errs on the high side. So it can accept the records, but a rejection needs their size.
     let estimate: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
     if estimate <= options.max_record_bytes.min(options.max_uncompressed_bytes()) {
         return Ok(());
@@ -30,7 +32,8 @@ pub(crate) fn check(
             rejections.note_for(&limits::GROUP_RECORDS, group_id, size);
             Err(ErrorCode::MessageTooLarge)
         }
-        // The batch was never completed, so the estimate stands in for its size.
+        // `measure` has given up before it completed the batch, usually at the uncompressed limit. So the estimate
+        // stands in for the size.
         None => Err(reject_uncompressed(options, rejections, group_id, estimate)),
     }
 }
@@ -58,7 +61,7 @@ fn measure(options: &GroupOptions, records: &[GroupRecord]) -> Option<usize> {
     // Only the size matters, so the base offset and the timestamps are zero.
     let mut builder = BatchBuilder::new(0).compression(options.compression());
     for record in records {
-        // A record that cannot be encoded, or is no data record, also gives `None`.
+        // A record that cannot be encoded, or is a transaction marker, also gives `None`.
         let (key, value) = record.to_bytes().ok()??;
         builder.append(0, Some(&key), value.as_deref(), &[]);
 

@@ -1,6 +1,7 @@
 //! `WriteBudget`: the byte budget of one decision. Long work is split into decisions that each fit into a batch.
 //!
 //! A *decision* is the coordinator's handling of one request or timeout. Its records are appended as one batch.
+//! `soft` is the coordinator's in-memory state, which the log does not store.
 
 use state_machine::{for_newcomers, limits};
 use types::ErrorCode;
@@ -16,7 +17,8 @@ pub(crate) struct WriteBudget {
 }
 
 impl WriteBudget {
-    /// Half of the batch limit, because the sizes are estimates.
+    /// Half of the batch limit, because the sizes are estimates. That is the lower of the limits after compression
+    /// (`max_record_bytes`) and before it.
     pub(crate) fn new(options: &GroupOptions) -> WriteBudget {
         WriteBudget { left: options.max_record_bytes.min(options.max_uncompressed_bytes()) / 2, is_untouched: true }
     }
@@ -42,7 +44,9 @@ impl DecisionContext<'_> {
         checked.map_err(|code| Refusal::new(code, message))
     }
 
-    /// Checks the size of a group's records, and the growth of its memory. Joins leave some for existing members.
+    /// Fails if a group's records do not fit into one batch, or if `growth`, the additional bytes of its members in
+    /// memory, would exceed the limit. A join has a lower memory limit, which reserves the rest for the existing
+    /// members.
     pub(crate) fn check_limits(
         &self,
         group_id: &str,
@@ -53,14 +57,16 @@ impl DecisionContext<'_> {
         self.check_size(group_id, records)?;
 
         let limit = self.soft.options.max_member_bytes;
-        // Clients stop at the first code and retry at the second.
-        // `for_newcomers` is seven eighths of the limit.
+        // A client gives up at GROUP_MAX_SIZE_REACHED, which suits a new member. An existing member must stay, so it
+        // gets COORDINATOR_LOAD_IN_PROGRESS, which it retries. `for_newcomers` is seven eighths of the limit.
         let (limit, code) = if is_join {
             (for_newcomers(limit), ErrorCode::GroupMaxSizeReached)
         } else {
             (limit, ErrorCode::CoordinatorLoadInProgress)
         };
+        // `member_bytes` covers the members of all groups. A change that needs no more memory is always accepted.
         if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > limit {
+            // This counts the rejection for the operator.
             self.soft.rejections.note(&limits::MEMBER_MEMORY);
             return Err(Refusal::new(
                 code,

@@ -83,9 +83,10 @@ fn add_counts(counts: &mut [usize], others: &[usize]) {
 }
 
 impl GroupCoordinator {
-    /// Counts the groups of this coordinator.
+    /// Counts the groups of this coordinator. `soft` is its in-memory state, which has the members of classic groups.
     pub fn census(&self, soft: &Soft) -> Census {
         let mut census = Census { offsets: self.offsets.len(), ..Census::default() };
+        // `self.groups` has only the classic groups.
         for group_id in self.groups.keys() {
             // A group without in-memory state has no members.
             let group = soft.groups.get(group_id.as_str());

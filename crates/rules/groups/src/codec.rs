@@ -24,12 +24,16 @@ pub enum CodecError {
 }
 
 impl GroupRecord {
-    /// Decodes a record of a data batch. `producer` is the batch's producer if the batch is transactional. The caller
-    /// handles the control batch that ends a transaction, and turns it into `GroupRecord::EndTransaction`.
+    /// Decodes a record of a data batch in `__consumer_offsets`. A `value` of `None` is a tombstone. `producer` is the
+    /// batch's producer if the batch is transactional. The caller handles the control batch that ends a transaction,
+    /// and turns it into `GroupRecord::EndTransaction`.
     pub fn from_bytes(key: Bytes, value: Option<Bytes>, producer: Option<Producer>) -> Result<GroupRecord, CodecError> {
         match GroupRecordKey::from_bytes(key.clone()).map_err(RecordError::from)? {
+            // This is Kafka's oldest record type for an offset. It is converted to the current one.
             GroupRecordKey::LegacyOffsetCommit(key) => {
                 let value = value.map(decode_value).transpose().map_err(RecordError::from)?;
+                // An offset's names and metadata stay in the read buffer here. They are copied when the offset is
+                // stored.
                 let key = OffsetCommitKey { group: key.group, topic: key.topic, partition: key.partition };
                 Ok(offset_record(key, value.map(from_legacy), producer))
             }
@@ -37,6 +41,7 @@ impl GroupRecord {
                 let value = value.map(decode_value).transpose().map_err(RecordError::from)?;
                 Ok(offset_record(key, value, producer))
             }
+            // This is the state of a classic group. `detached` copies a name out of the read buffer.
             GroupRecordKey::GroupMetadata(key) => {
                 let value = value.map(decode_value).transpose().map_err(RecordError::from)?;
                 let key = internal_records::GroupMetadataKey { group: key.group.detached() };
@@ -51,6 +56,7 @@ impl GroupRecord {
                 } else if let Some(record) = StreamsRecord::from_parts(parsed_key, value.clone())? {
                     Ok(GroupRecord::Streams(record))
                 } else {
+                    // A record of an unknown type keeps its bytes, and is no error.
                     Ok(GroupRecord::Unknown { key, value })
                 }
             }

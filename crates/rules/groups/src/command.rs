@@ -22,13 +22,14 @@ pub enum Command {
     Sync(SyncGroup),
     /// Heartbeat (12).
     Heartbeat(Heartbeat),
-    /// Responds to a held heartbeat now, because another request waits behind it on its connection.
+    /// Responds now to a held heartbeat, one whose response the coordinator is delaying, because another request waits
+    /// behind it on its connection.
     ReleaseHeartbeat {
         /// The group of the heartbeat.
         group_id: Str,
         /// The member of the heartbeat.
         member_id: Str,
-        /// The heartbeat's ticket. A newer heartbeat stays held.
+        /// Identifies the heartbeat's request. A newer heartbeat stays held.
         held: Ticket,
     },
     /// LeaveGroup (13).
@@ -108,13 +109,14 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// The error response of the same type, for a failure of the log or the driver with this `code`.
-    /// The driver is the broker's code that runs the coordinator and appends its records.
+    /// Replaces this response, which has not been sent, with the error response of the same type. `code` is the
+    /// failure, usually of the log or of the broker's code that runs the coordinator and appends its records.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
         let reported = client_error(code);
         match self {
-            // Heartbeats that a producer's commit has released have nothing to do with that producer, so their
-            // responses stay as they are.
+            // A transactional offset commit can complete heartbeats whose responses the coordinator was delaying. If
+            // its append fails with an error of its producer, that does not concern those members, so their responses
+            // stay as they are.
             held @ (Answer::Heartbeat(_) | Answer::ConsumerHeartbeat(_))
                 if matches!(code, ErrorCode::InvalidProducerEpoch | ErrorCode::InvalidTxnState) =>
             {

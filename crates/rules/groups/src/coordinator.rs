@@ -27,6 +27,7 @@ const GROUP_BYTES: usize = 512;
 /// The ledger of one partition of the offsets topic: a replicated state machine with the groups and offsets in its log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupCoordinator {
+    /// Classic groups, including those that only commit offsets.
     pub(crate) groups: BTreeMap<Str, StoredGroup>,
     /// Groups of the consumer protocol. No id is in both maps.
     pub(crate) consumers: BTreeMap<Str, ConsumerGroup>,
@@ -35,6 +36,7 @@ pub struct GroupCoordinator {
     /// Share groups. Their ids are in none of the other maps.
     pub(crate) shares: BTreeMap<Str, ShareGroup>,
     pub(crate) offsets: Offsets,
+    /// The offsets of open transactions.
     pub(crate) pending: PendingOffsets,
     /// The approximate memory of the groups' names.
     name_bytes: usize,
@@ -49,6 +51,7 @@ impl GroupCoordinator {
     /// than `group.max.size` rebalances.
     pub fn resume(&self, options: GroupOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
+        // The steps below write no records, and no request waits yet, so the context's output is not needed.
         let mut context = DecisionContext::begin(self, &mut soft, now);
         for (id, stored) in &self.groups {
             if !stored.members.is_empty() {
@@ -97,7 +100,8 @@ impl GroupCoordinator {
         self.name_bytes + self.offsets.bytes() + self.pending.bytes()
     }
 
-    /// Publishes this coordinator's memory use to the others. Its next decision does so too, but may be far away.
+    /// Publishes this coordinator's group count and memory use to the node's other coordinators. Its next decision does
+    /// so too, but may be far away.
     pub fn share_usage(&self, soft: &mut Soft) {
         soft.own_groups.set(self.group_count());
         soft.consumer_bytes.set(self.consumer_bytes);
@@ -128,7 +132,8 @@ impl Ledger for GroupCoordinator {
             Command::Join(command) => context.join(ticket, command),
             Command::Sync(command) => context.sync(ticket, command),
             Command::Heartbeat(command) => context.heartbeat(ticket, command),
-            // The member's protocol is not known here. Each call does nothing unless it finds the delayed heartbeat.
+            // Another request waits on the connection behind the delayed heartbeat whose ticket is `held`. The member's
+            // protocol is not known here, so both are tried. Each call does nothing unless it finds that heartbeat.
             Command::ReleaseHeartbeat { group_id, member_id, held } => {
                 context.release_heartbeat(&group_id, &member_id, held);
                 context.release_held_consumer(&group_id, &member_id, held);
@@ -153,16 +158,20 @@ impl Ledger for GroupCoordinator {
             Command::FetchOffsets(command) => context.fetch_offsets(ticket, command),
             Command::DeleteOffsets(command) => context.delete_offsets(ticket, command),
             Command::TopicsDeleted(topics) => {
+                // This schedules a timer for each affected share group, which forgets the topics in a decision of its
+                // own.
                 context.find_deleted_share_topics();
                 context.topics_deleted(ticket, topics);
             }
             Command::EndTransaction { producer, coordinator_epoch, committed } => {
+                // This record is the transaction's marker. The offsets are committed or discarded when `apply` gets it.
                 context.out.records.push(GroupRecord::EndTransaction { producer, coordinator_epoch, committed });
                 context.answer(ticket, Answer::Done(ErrorCode::None));
             }
         }
 
-        // The tally has the counts for the metrics.
+        // The tally has the counts for the metrics. The offsets that a command removes count as deleted, not as
+        // expired.
         let is_expiry = false;
         context.soft.tally.note(&context.out.records, is_expiry);
         context.out
@@ -231,8 +240,8 @@ impl Ledger for GroupCoordinator {
             let written = &context.out.records[first_new_record..];
             context.soft.tally.note(written, is_cleanup);
 
-            // A change of a topic that all groups read makes all of them write. The remaining ones follow in the next
-            // call.
+            // The timer's records are kept in any case; the budget only decides whether further timers fire. For
+            // example, all groups that read a changed topic write, and the remaining ones follow in the next call.
             if !written.iter().all(|record| budget.admits(record)) {
                 break;
             }
@@ -267,7 +276,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Any entry except a tombstone creates the group, because any of its entries can come first.
+    /// Applies a record of a consumer group. Any entry except a tombstone (`removes`) creates the group, because any of
+    /// its entries can come first.
     fn apply_consumer(&mut self, record: &ConsumerRecord) {
         let group_id = record.group.as_str();
         if matches!(record.entry, ConsumerEntry::Group(None)) {
@@ -366,7 +376,7 @@ impl GroupCoordinator {
         removed.is_some()
     }
 
-    /// Whether a group of this id has offsets, which keep it from being removed.
+    /// Whether a group of this id has offsets, committed or in an open transaction.
     fn has_offsets(&self, group_id: &str) -> bool {
         self.offsets.group(group_id).is_some() || self.pending.has_group(group_id)
     }
@@ -389,6 +399,7 @@ pub(crate) struct DecisionContext<'a> {
 impl<'a> DecisionContext<'a> {
     /// Starts a decision, and first cleans up after the previous one, whose records are applied by now.
     fn begin(durable: &'a GroupCoordinator, soft: &'a mut Soft, now: Now) -> DecisionContext<'a> {
+        // `note_idle` has marked these classic groups.
         while let Some(id) = soft.idle.pop_first() {
             // The group's record is applied by now, and describes it fully.
             if soft.groups.get(id.as_str()).is_some_and(ClassicGroup::is_idle) {
@@ -420,6 +431,7 @@ impl<'a> DecisionContext<'a> {
                 self.fence_consumer(&group, &member, Timeout::Session);
             }
             Timer::Revocation { group, member } => self.fence_consumer(&group, &member, Timeout::Revocation),
+            // These two are the deadlines of a classic member in a group of the consumer protocol.
             Timer::ClassicJoin { group, member } => self.fence_consumer(&group, &member, Timeout::Join),
             Timer::ClassicSync { group, member } => self.fence_consumer(&group, &member, Timeout::Sync),
             Timer::Consumers(group_id) => self.reconcile_consumers(&group_id),
@@ -442,6 +454,8 @@ impl<'a> DecisionContext<'a> {
                 self.find_deleted_share_topics();
                 self.remove_expired();
             }
+            // These two continue removals, of groups and of the offsets of deleted topics, that did not fit into one
+            // decision.
             Timer::Deletions => self.continue_deletions(),
             Timer::DeletedTopics => self.remove_deleted_topics(),
         }
@@ -460,7 +474,7 @@ impl<'a> DecisionContext<'a> {
             || self.share_group(group_id).is_some()
     }
 
-    /// Whether one more group may be created. If not, the rejection is noted.
+    /// Whether one more group may be created. If not, the rejection is counted under the limit that was reached.
     pub(crate) fn has_capacity_for_group(&self) -> bool {
         let Soft { options, usage, rejections, .. } = &*self.soft;
         let reached = if self.durable.group_count() >= options.max_groups {
@@ -477,8 +491,8 @@ impl<'a> DecisionContext<'a> {
         false
     }
 
-    /// A group with members or pending members.
-    /// Only classic groups count. A pending member has received an id, but has not joined with it yet.
+    /// The in-memory state of a classic group, which exists while it has members or pending members. A pending member
+    /// has received an id, but has not joined with it yet.
     pub(crate) fn live_group(&mut self, group_id: &str) -> Option<GroupContext<'_>> {
         let group = self.soft.groups.get_mut(group_id)?;
         Some(GroupContext {

@@ -96,22 +96,25 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// Deletes a group and returns the result; `None` if the rest of it does not fit into this decision.
+    /// Deletes a group and returns the result; `None` if the rest of it does not fit into this decision. The caller
+    /// then calls it again in the next one.
     fn delete_group(&mut self, group_id: &Str, budget: &mut WriteBudget) -> Option<ErrorCode> {
         if !self.has_group(group_id) {
             // If the deletion had begun, the last offsets have expired since, and the group with them.
             let is_begun = self.soft.is_being_deleted(group_id);
             return Some(if is_begun { ErrorCode::None } else { ErrorCode::GroupIdNotFound });
         }
+        // A share group has no committed offsets. The broker deletes its share state before the group can be removed.
         if self.share_group(group_id).is_some() {
             return self.delete_share_group(group_id, budget);
         }
 
+        // Only classic groups are in `soft.groups`, which is in-memory state.
         let live = self.soft.groups.get(group_id.as_str());
         if live.is_some_and(|group| group.state() != GroupState::Empty) {
             return Some(ErrorCode::NonEmptyGroup);
         }
-        // A group of these types can be deleted only if it has no members either.
+        // A group of the consumer or streams protocol must have no members either.
         let is_consumer = self.consumer_group(group_id).is_some();
         let is_streams = self.streams_group(group_id).is_some();
         if self.has_consumers(group_id) || self.has_streams_members(group_id) {
@@ -125,6 +128,7 @@ impl DecisionContext<'_> {
         } else {
             vec![GroupRecord::group_tombstone(group_id)]
         };
+        // `durable` is the state that the log describes, without the records of this decision.
         let records = self.durable.offset_tombstones(group_id).chain(group_tombstones);
         for record in records {
             if !budget.admits(&record) {
@@ -136,6 +140,8 @@ impl DecisionContext<'_> {
             self.out.records.push(record);
         }
 
+        // This drops the group's in-memory state and timers. The tombstones are applied only when the decision ends, so
+        // the `forget_` calls hide the group until then.
         self.drop_soft_state(group_id);
         if is_consumer {
             self.forget_consumer_group(group_id);

@@ -87,7 +87,7 @@ pub enum EventKind {
 pub enum RebalanceReason {
     /// A new member joined.
     Joined,
-    /// A member sent another subscription or other protocols.
+    /// A member sent another subscription. In a classic group, any change of its protocols or their metadata counts.
     SubscriptionChanged,
     /// The leader of a classic group rejoined without a change, which it does when topic metadata changes.
     LeaderRejoined,

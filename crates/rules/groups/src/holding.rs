@@ -54,8 +54,8 @@ impl Holding {
         }
     }
 
-    /// The hold for a member that was given this interval. It counts from the request, so the response must arrive in
-    /// it.
+    /// The hold for a member that was given this interval. The client counts the interval from its request, so the
+    /// response must arrive within it.
     pub(crate) fn ms_within(self, interval_ms: i32) -> i32 {
         // The margin is the part of the interval that is left for the response to arrive.
         let margin_ms = match self {

@@ -14,6 +14,7 @@
 //! rest, in memory only: state machines, waiting requests, sessions and timers. It holds only *live* groups, which
 //! have members or pending members. An empty group exists only as its record until the next join.
 //!
+//! The *driver* is the broker's code that runs the coordinator. A *decision* is the handling of one request or timeout.
 //! The driver must follow these rules:
 //! - It applies the records of a decision before it requests the next one.
 //! - It sends a response when all earlier appends are committed, even if the response's own decision wrote nothing. A

@@ -1,4 +1,7 @@
 //! ListGroups (16), versions 0-5: the groups of this partition, filtered by state (version 4) and type (version 5).
+//!
+//! The partition is one of `__consumer_offsets`. A `DecisionContext` handles one command of its coordinator: `durable`
+//! is the state replayed from the log, and `soft` is the state kept only in memory.
 
 use std::collections::BTreeSet;
 
@@ -57,6 +60,7 @@ pub struct ListedGroup {
 }
 
 impl DecisionContext<'_> {
+    /// Responds with the groups that pass both filters. `ticket` identifies the request that waits for the response.
     pub(crate) fn list(&mut self, ticket: Ticket, command: &ListGroups) {
         let is_wanted = |kind: GroupType| {
             command.types.is_empty() || command.types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind.name()))

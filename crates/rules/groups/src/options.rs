@@ -34,7 +34,8 @@ pub struct GroupOptions {
     pub share: ShareOptions,
     /// The same for groups that have settings of their own.
     pub share_of_group: Arc<SharedMap<Str, ShareOptions>>,
-    /// `vltava.heartbeat.hold.ms`: the longest hold of another client's heartbeat; 0 for none. See `holding`.
+    /// `vltava.heartbeat.hold.ms`: the longest delay of a heartbeat response for clients other than `vltava-client`; 0
+    /// for none.
     pub heartbeat_hold_ms: i32,
     /// The same for groups that have settings of their own.
     pub heartbeat_hold_ms_of_group: Arc<SharedMap<Str, i32>>,
@@ -44,7 +45,8 @@ pub struct GroupOptions {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`: how often expired offsets and abandoned groups are looked for.
     pub retention_check_interval_ms: i64,
-    /// `max.message.bytes` of the offsets topic: the size of one decision's batch, after compression.
+    /// `max.message.bytes` of the offsets topic: the maximum size, after compression, of the batch that one request or
+    /// timeout writes.
     pub max_record_bytes: usize,
     /// `offsets.topic.compression.codec`.
     pub codec: Codec,
@@ -54,8 +56,8 @@ pub struct GroupOptions {
     pub max_groups: usize,
     /// Groups of all coordinators that share a [`Usage`](crate::Usage); more are rejected in the same way.
     pub max_groups_of_node: usize,
-    /// The memory limit for the members of those groups, with their metadata and assignments. A request that would
-    /// exceed it fails with GROUP_MAX_SIZE_REACHED.
+    /// The memory limit for the members of those groups, with their metadata and assignments. A join that would exceed
+    /// it fails with GROUP_MAX_SIZE_REACHED. Other requests may get a retriable error instead.
     pub max_member_bytes: usize,
     /// The memory limit for the offsets and names of those groups. Beyond it, new groups and offsets fail with
     /// POLICY_VIOLATION.
@@ -108,8 +110,8 @@ impl GroupOptions {
         self.topic_compression.unwrap_or(Compression::new(self.codec))
     }
 
-    /// The size of one decision's batch before compression. A batch of this size can always be loaded again.
-    /// A decision is the handling of one request or timeout.
+    /// The maximum size of one decision's batch before compression. A batch of this size can always be loaded again. A
+    /// decision is the handling of one request or timeout.
     pub(crate) fn max_uncompressed_bytes(&self) -> usize {
         if self.compression().codec() == Codec::None {
             return self.max_record_bytes;
@@ -127,7 +129,7 @@ impl GroupOptions {
 
     /// Whether a member of this group may get held heartbeats and short intervals.
     /// A held heartbeat is one whose response is delayed until there is a change. `is_own_client` means
-    /// `vltava-client`.
+    /// `vltava-client`, which always may. `None` means that the member is treated as in Kafka.
     pub(crate) fn holding(&self, group_id: &str, is_own_client: bool) -> Option<Holding> {
         let configured_ms = self.heartbeat_hold_ms_of_group.get(group_id).unwrap_or(&self.heartbeat_hold_ms);
         Holding::of(is_own_client, *configured_ms)

@@ -17,7 +17,7 @@ impl GroupCoordinator {
         self.groups.keys().chain(self.consumers.keys()).chain(self.streams.keys()).chain(self.shares.keys())
     }
 
-    /// Whether a group has offsets in a topic, or a member that subscribes to it.
+    /// Whether a group has offsets or assigned partitions in a topic, or a member that subscribes to it.
     pub fn reads_topic(&self, soft: &Soft, group_id: &Str, topic: &Str) -> bool {
         !self.read_topics(soft, group_id, &|name| name == topic.as_str()).is_empty()
     }
@@ -63,6 +63,8 @@ impl GroupCoordinator {
             // A share group has no committed offsets. Its positions are in the partitions with initialized share state.
             topic_ids.extend(group.initialized().keys().copied());
         } else if let Some(group) = soft.groups.get(group_id.as_str()) {
+            // In a classic group of consumers, this parses the topics out of the members' subscriptions and
+            // assignments.
             group.each_named_topic(&mut add);
         }
 

@@ -58,7 +58,7 @@ pub enum GroupRecord {
         producer: Producer,
         /// The epoch of the transaction coordinator that ended it.
         coordinator_epoch: i32,
-        /// Committed or aborted?
+        /// False if the transaction was aborted.
         committed: bool,
     },
     /// A record of an unknown type, kept unchanged.
@@ -76,12 +76,10 @@ const FRAME_BYTES: usize = 64;
 const MEMBER_FRAME_BYTES: usize = 32;
 
 impl GroupRecord {
-    /// The offset of a partition.
     pub(crate) fn offset(group: &Str, topic: &Str, partition: i32, offset: &OffsetAndMetadata) -> GroupRecord {
         GroupRecord::OffsetCommit { key: offset_key(group, topic, partition), value: Some(offset.to_value()) }
     }
 
-    /// The offset of a partition within a transaction.
     pub(crate) fn transactional_offset(
         producer: Producer,
         group: &Str,
@@ -96,22 +94,19 @@ impl GroupRecord {
         }
     }
 
-    /// The tombstone of a partition's offset.
     pub(crate) fn offset_tombstone(group: &Str, topic: &Str, partition: i32) -> GroupRecord {
         GroupRecord::OffsetCommit { key: offset_key(group, topic, partition), value: None }
     }
 
-    /// A group.
     pub(crate) fn group(group: &Str, value: GroupMetadataValue) -> GroupRecord {
         GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.clone() }, value: Some(value) }
     }
 
-    /// The tombstone of a group.
     pub(crate) fn group_tombstone(group: &Str) -> GroupRecord {
         GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.clone() }, value: None }
     }
 
-    /// The group it is about.
+    /// The record's group. A transaction marker and a record of an unknown type have none.
     pub fn group_id(&self) -> Option<&Str> {
         match self {
             GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
@@ -125,7 +120,8 @@ impl GroupRecord {
         }
     }
 
-    /// An upper estimate of its size in the log.
+    /// An upper estimate of its size in the log, for checks against the batch size limit without encoding the record.
+    /// Fields of a fixed size count only through `FRAME_BYTES`.
     pub(crate) fn estimated_bytes(&self) -> usize {
         let content_bytes = match self {
             GroupRecord::OffsetCommit { key, value } => {

@@ -66,7 +66,7 @@ pub struct Soft {
     pub(crate) rejections: Rejections,
 }
 
-/// The groups without an assignment that one coordinator names.
+/// The maximum number of groups that one coordinator lists as having no assignment.
 const MAX_UNASSIGNED: usize = 100;
 
 impl Soft {
@@ -93,10 +93,13 @@ impl Soft {
         self.unassigned.iter().filter(waits).cloned().collect()
     }
 
+    /// An empty state. It knows no topics until `with_topics` supplies them.
     pub(crate) fn new(options: GroupOptions, now: Now) -> Soft {
+        // `Cleanup` removes expired offsets and abandoned groups.
         let mut timers = Timers::default();
         timers.schedule(Timer::Cleanup, now.after_ms(options.retention_check_interval_ms));
-        // The totals are this coordinator's own until `with_usage` replaces them. Each share is its part of a total.
+        // `Usage` has the totals that the limits apply to, and a `Share` is this coordinator's part of one, 0 at first.
+        // The totals cover only this coordinator until `with_usage` replaces them.
         let usage = Usage::default();
         Soft {
             options,
@@ -210,7 +213,7 @@ impl Soft {
         answers.into_iter().map(|(ticket, answer)| (ticket, answer.refused(code))).collect()
     }
 
-    /// How many requests wait for a response: joins, syncs, held heartbeats and deletions.
+    /// How many requests wait for a response: joins, syncs, held heartbeats, deletions and share group requests.
     pub fn waiting(&self) -> usize {
         let held = self.consumers.values().flat_map(BTreeMap::values).filter(|member| member.held.is_some()).count();
         let of_shares = self.shares.values().filter_map(LiveShareGroup::waiting).count();

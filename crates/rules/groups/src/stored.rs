@@ -63,7 +63,8 @@ impl StoredMember {
             instance_id: value.group_instance_id.clone(),
             client_id: value.client_id.clone(),
             client_host: value.client_host.clone(),
-            // Version 0 of the record has no rebalance timeout: the session timeout served for both.
+            // Version 0 of the record has no rebalance timeout, which decodes as -1. The session timeout serves for
+            // both.
             rebalance_timeout_ms: match value.rebalance_timeout {
                 -1 => value.session_timeout,
                 given => given,

@@ -25,7 +25,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts these records. `is_expiry` means that their tombstones are for expired offsets.
+    /// Counts these records. `is_expiry` means that their tombstones are for expired offsets. It does not count
+    /// `classic_rebalances` and `targets_put_off`, which the coordinator raises directly.
     pub(crate) fn note(&mut self, records: &[GroupRecord], is_expiry: bool) {
         for record in records {
             let count = match record {
@@ -34,8 +35,8 @@ impl Tally {
                 }
                 GroupRecord::OffsetCommit { value: None, .. } if is_expiry => &mut self.offsets_expired,
                 GroupRecord::OffsetCommit { value: None, .. } => &mut self.offsets_deleted,
-                // A group's metadata record is written once for each new epoch. A value of `None` would be its
-                // tombstone.
+                // A group of the consumer protocol writes its metadata record, `Group`, once for each new epoch. A
+                // value of `None` would be its tombstone. `starts_epoch` is the same test for the other types.
                 GroupRecord::Consumer(ConsumerRecord { entry: ConsumerEntry::Group(Some(_)), .. }) => {
                     &mut self.consumer_rebalances
                 }

@@ -20,7 +20,7 @@ pub(crate) enum Timer {
     ClassicJoin { group: Str, member: Str },
     /// This classic member of a consumer group must have synced by now.
     ClassicSync { group: Str, member: Str },
-    /// Reconciles this consumer group, and responds to its held heartbeats.
+    /// Reconciles this consumer group, and responds to its held heartbeats, whose responses wait for a change.
     Consumers(Str),
     /// Responds to this member's held heartbeat.
     HeldHeartbeat { group: Str, member: Str },

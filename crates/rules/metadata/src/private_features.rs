@@ -21,8 +21,9 @@ pub fn range(name: &'static str) -> FeatureRange {
 
 /// The nodes that have not registered this feature, such as `broker 2`. A fenced broker counts, because it may return.
 ///
-/// Only the `voters` count as controllers, because the registration of a removed controller can stay forever. If the
-/// caller knows no voter, all registered controllers count.
+/// Only the `voters` of the metadata quorum count as controllers, because the registration of a removed controller can
+/// stay forever. A voter without a registration lacks the feature. If the caller knows no voter, all registered
+/// controllers count.
 pub fn nodes_without(image: &ClusterImage, voters: &[NodeId], name: &str) -> Vec<String> {
     let has_feature = |features: &[FeatureRange]| features.iter().any(|feature| feature.name == *name);
     let brokers = image.brokers().values().filter(|broker| !has_feature(&broker.features));
@@ -39,4 +40,15 @@ pub fn nodes_without(image: &ClusterImage, voters: &[NodeId], name: &str) -> Vec
         }
     }
     nodes
+}
+
+/// Whether a registered node runs a build of Vltava from before `OLD_PASSWORDS`. Such a node has other private features,
+/// and one that runs Apache Kafka has none.
+pub(crate) fn has_early_build(image: &ClusterImage) -> bool {
+    let of_brokers = image.brokers().values().map(|broker| &broker.features);
+    let of_controllers = image.controllers().values().map(|controller| &controller.features);
+    of_brokers.chain(of_controllers).any(|features| {
+        let mut names = features.iter().map(|feature| feature.name.as_str());
+        names.clone().any(|name| name.starts_with("vltava.")) && !names.any(|name| name == OLD_PASSWORDS)
+    })
 }

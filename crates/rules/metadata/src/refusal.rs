@@ -6,8 +6,7 @@ use types::{ErrorCode, Str};
 
 /// The approximate maximum length of a message.
 const MESSAGE_BYTES: usize = 1024;
-/// The maximum length at which a name is quoted if the request has it once and the response may repeat it for every
-/// entry.
+/// The maximum length of a quoted name that the request has once, but the response may repeat for every entry.
 pub(crate) const REPEATED_BYTES: usize = 80;
 
 /// A rejection: an error code for the client, and a message for its user.

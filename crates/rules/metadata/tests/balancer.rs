@@ -53,6 +53,48 @@ fn mark_lasts_through_isr_changes_and_snapshots_until_the_move_ends() {
 }
 
 #[test]
+fn own_move_ends_without_a_replica_that_stays_if_two_others_are_in_the_isr() {
+    let replicas_after = |is_balancers: bool, isr: &[NodeId]| {
+        let mut cluster = cluster();
+        if is_balancers {
+            start(&mut cluster, &[1, 2, 4]);
+        } else {
+            cluster.reassign("t", 0, Some(&[1, 2, 4])).unwrap();
+        }
+        cluster.alter_isr("t", 0, isr).unwrap();
+        cluster.partition("t", 0).replicas
+    };
+    assert_eq!(replicas_after(true, &[1, 4]), [1, 2, 4]);
+    assert_eq!(replicas_after(true, &[1, 3, 4]), [1, 2, 4]);
+    assert_eq!(replicas_after(true, &[1, 2, 3]), [1, 2, 4, 3]);
+    assert_eq!(replicas_after(false, &[1, 3, 4]), [1, 2, 4, 3]);
+}
+
+#[test]
+fn own_move_does_not_end_below_the_minimum_of_the_isr() {
+    let mut cluster = cluster();
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some("3")).unwrap();
+    start(&mut cluster, &[1, 2, 4]);
+    cluster.alter_isr("t", 0, &[1, 3, 4]).unwrap();
+    assert!(cluster.partition("t", 0).is_reassigning());
+
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some("2")).unwrap();
+    assert_eq!(cluster.partition("t", 0).replicas, [1, 2, 4]);
+}
+
+#[test]
+fn own_move_ends_at_once_if_its_new_target_has_enough_replicas_in_the_isr() {
+    let mut cluster = cluster();
+    start(&mut cluster, &[4, 2, 3]);
+    cluster.alter_isr("t", 0, &[1, 4]).unwrap();
+    assert!(cluster.partition("t", 0).is_reassigning());
+
+    assert_eq!(start(&mut cluster, &[4, 2, 1]), ErrorCode::None);
+    let partition = cluster.partition("t", 0);
+    assert_eq!((partition.replicas, partition.balancer_reason), (vec![4, 2, 1], None));
+}
+
+#[test]
 fn client_takes_a_move_over_and_the_balancer_leaves_it_alone() {
     let mut cluster = cluster();
     start(&mut cluster, &[1, 2, 4]);

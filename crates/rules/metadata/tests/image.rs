@@ -5,12 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use internal_records::client_quota_record::Entity;
 use internal_records::{
-    AbortTransactionRecord, AccessControlEntryRecord, BeginTransactionRecord, ClientQuotaRecord, DelegationTokenRecord,
-    EndTransactionRecord, FeatureLevelRecord, FenceBrokerRecord, MetadataRecord, PartitionChangeRecord,
-    PartitionRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveTopicRecord,
-    RemoveUserScramCredentialRecord, TopicRecord, UserScramCredentialRecord,
+    AbortTransactionRecord, AccessControlEntryRecord, BeginTransactionRecord, ClearElrRecord, ClientQuotaRecord,
+    DelegationTokenRecord, EndTransactionRecord, FeatureLevelRecord, FenceBrokerRecord, MetadataRecord,
+    PartitionChangeRecord, PartitionRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord,
+    RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UserScramCredentialRecord,
 };
+use metadata::controller::{Command, LogReport, RegisterController};
 use metadata::image::*;
+use metadata::private_features::{self, OLD_PASSWORDS};
 use metadata::{Changes, ClusterImage, ConfigResource, InvalidRecord};
 use types::{Str, Uuid};
 
@@ -214,4 +216,41 @@ fn image_shares_its_unchanged_parts() {
     assert!(!Arc::ptr_eq(older.topic("a").expect("there"), newer.topic("a").expect("there")));
     assert!(Arc::ptr_eq(newer.topic("a").expect("there"), cluster.image().topic("a").expect("there")));
     assert_eq!(older.topic_names().count(), 2);
+}
+
+#[test]
+fn clearing_the_elr_increases_the_partition_epoch_except_in_the_log_of_an_early_build() {
+    let kafka = vec![];
+    let early = vec![LogReport::feature()];
+    let current = vec![LogReport::feature(), private_features::range(OLD_PASSWORDS)];
+    let cases = [(&kafka, &kafka, 1), (&early, &kafka, 0), (&current, &kafka, 1), (&current, &early, 0)];
+    for (of_broker, of_controller, increase) in cases {
+        let mut cluster = Cluster::of(version("4.3"), 2);
+        let mut registration = cluster.registration(3, 1);
+        registration.features.extend(of_broker.clone());
+        cluster.ask(Command::RegisterBroker(registration));
+        let incarnation_id = Uuid::from_bytes([1; 16]);
+        let features = of_controller.clone();
+        let controller = RegisterController { controller_id: 7, incarnation_id, endpoints: Vec::new(), features };
+        cluster.ask(Command::RegisterController(controller));
+        let topic_id = cluster.create_assigned("t", &[&[1, 2], &[1, 2]]);
+
+        let mut image = cluster.image().clone();
+        let shrink = PartitionChangeRecord {
+            topic_id,
+            partition_id: 0,
+            isr: Some(vec![1]),
+            eligible_leader_replicas: Some(vec![2]),
+            ..Default::default()
+        };
+        image.apply(&shrink.into()).unwrap();
+        let partition =
+            |image: &ClusterImage, number| image.topic("t").unwrap().partitions.get(&number).unwrap().clone();
+        let before = [0, 1].map(|number| partition(&image, number).partition_epoch);
+
+        image.apply(&MetadataRecord::ClearElr(ClearElrRecord::default())).unwrap();
+        assert!(partition(&image, 0).eligible_leader_replicas.is_empty());
+        let after = [0, 1].map(|number| partition(&image, number).partition_epoch);
+        assert_eq!(after, [before[0] + increase, before[1]]);
+    }
 }

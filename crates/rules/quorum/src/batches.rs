@@ -1,7 +1,8 @@
 //! Fetched batches and the data that the state machine needs from them: offsets, epochs and control records.
 //!
-//! The driver checks the length and CRC of each batch in a Fetch response and decodes the control batches. The state
-//! machine then checks that the batches continue its log, and only then are the bytes appended unchanged.
+//! The driver, which does the state machine's I/O, checks the length and CRC of each batch in a Fetch response and
+//! decodes the control batches. The state machine then checks that the batches continue its log, and only then are the
+//! bytes appended unchanged.
 
 use bytes::Bytes;
 use types::{LeaderEpoch, Offset};

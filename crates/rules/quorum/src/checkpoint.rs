@@ -75,7 +75,8 @@ pub enum Stage {
 }
 
 impl CheckpointName {
-    /// Parses a snapshot file name. Returns `None` for other files. A partial file has a random part before its suffix.
+    /// Parses a snapshot file name. Returns `None` for other files. Only a partial file may have further characters
+    /// before its suffix, such as the random part of a temporary file's name.
     pub fn parse(name: &str) -> Option<CheckpointName> {
         let (stage, stem) = if let Some(stem) = name.strip_suffix(PARTIAL_SUFFIX) {
             (Stage::Partial, stem)

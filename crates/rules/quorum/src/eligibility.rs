@@ -75,7 +75,8 @@ pub(crate) struct Eligibility {
 impl Eligibility {
     /// Derives the completeness at startup, from the log and from the state that was stored with it (`identity`).
     pub(crate) fn new(options: &QuorumOptions, log: &RecoveredLog) -> Eligibility {
-        // A stored committed position beyond the log's end shows that the log was longer once.
+        // `has_lost_log` means that the caller knows of a loss. A stored committed position beyond the log's end also
+        // shows that the log was longer once.
         let has_lost_records =
             options.has_lost_log || log.committed.iter().any(|committed| committed.end_offset > log.end_offset);
         let completeness = match log.identity {
@@ -156,6 +157,7 @@ impl Quorum {
         match (completeness, candidate.end_offset) {
             (Completeness::Complete, _) | (Completeness::New, 0) => return None,
             (_, 0) => return Some(Abstention::Empty),
+            // A canary is a deliberate bug that only tests turn on.
             _ if types::canary::planted("empty-voter-votes") => return None,
             _ => {}
         }

@@ -37,7 +37,7 @@ impl Endpoints {
     /// Collects listeners. If a name is repeated, the first one is kept.
     pub fn new(listeners: impl IntoIterator<Item = Endpoint>) -> Endpoints {
         let mut all: Vec<Endpoint> = listeners.into_iter().take(MAX_ENDPOINTS).collect();
-        // The sort is stable, like `sort_by`, so the first of equal names stays first.
+        // `shared_sort_by` is a stable sort, so the first of equal names stays first.
         all.shared_sort_by(|left, right| left.name.cmp(&right.name));
         all.dedup_by(|later, earlier| later.name == earlier.name);
         Endpoints(all)

@@ -20,7 +20,8 @@
 //! After one fetch timeout plus one election timeout the configured timeouts apply again. This period is long enough
 //! for an Apache Kafka voter, which rejects pre-votes until its own fetch timeout expires.
 //!
-//! A voter's *rank* is its position by id among the remaining voters. It staggers their pre-votes.
+//! A voter's *rank* is its position by id among the remaining voters. It staggers their pre-votes. The *driver* is the
+//! code that does the I/O for this state machine.
 
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ impl Quorum {
         }
 
         let wait_ms = self.failover_rank(leader_id) * RANK_STEP_MS;
+        // The loss is only suspected, so a rejected pre-vote from that leader shows it alive and ends the failover.
         let resigned = false;
         self.begin_failover(now, leader_id, resigned, wait_ms);
         // This deadline applies if the probing fetch gets no response. If it fails, `confirm_leader_loss` brings the
@@ -86,6 +88,7 @@ impl Quorum {
     }
 
     /// Starts the period of short timers. `wait_ms` is the delay of this voter's pre-vote once the loss is confirmed.
+    /// `resigned` is true if the leader itself has announced its end, and false if the loss is only suspected.
     fn begin_failover(&mut self, now: Now, leader_id: NodeId, resigned: bool, wait_ms: i64) {
         self.failover = Some(Failover {
             epoch: self.election.epoch,
@@ -98,7 +101,8 @@ impl Quorum {
         if let Role::Follower(follower) = &mut self.role {
             // A follower grants pre-votes only while it has not fetched from its leader.
             follower.has_fetched = false;
-            // A response that the leader sent before it was lost must not count as a sign of life.
+            // Forget the requests in flight and the backoffs, so that their responses are ignored. A response that the
+            // leader sent before it was lost must not count as a sign of life.
             self.connections.reset_all();
         }
     }
@@ -142,6 +146,7 @@ impl Quorum {
     }
 
     /// Ends a failover from an earlier epoch once the leader of `epoch` is known.
+    /// Unlike `end_failover`, it leaves the requests in flight to the change of role that follows, which drops them.
     pub(crate) fn end_failover_before(&mut self, epoch: LeaderEpoch) {
         if self.failover.is_some_and(|failover| failover.epoch < epoch) {
             self.failover = None;

@@ -79,6 +79,7 @@ impl Quorum {
                 Handling::ForRole
             }
             (LeaderReport::Learned, _) => Handling::Done(true),
+            // The peer is not the leader, and has named no new one.
             (LeaderReport::Known, _) if is_not_leader_error => Handling::Done(false),
             // The peer is unreachable, or is not the voter that the request was addressed to.
             (LeaderReport::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Handling::Done(false),
@@ -119,6 +120,7 @@ impl Quorum {
             // This replica is the leader, or has resigned.
             return LeaderReport::Known;
         }
+        // The named leader must belong to another quorum with the same cluster id.
         if !is_local && self.has_committed_alone() {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: named, epoch }));
             return LeaderReport::Conflict;
@@ -130,8 +132,10 @@ impl Quorum {
             return LeaderReport::Conflict;
         }
 
+        // `options.listener` is the listener on which this node contacts the others.
         let reachable = endpoints.of(&self.options.listener).is_some();
-        // A report of the known leader still counts if it has more of its listeners.
+        // A report of the known leader still counts if it has more of its listeners, because a response names only one
+        // address.
         let adds_endpoints = reachable && endpoints.len() > self.leader_endpoints.len();
         if same_epoch && known.is_some() && !adds_endpoints {
             return LeaderReport::Known;

@@ -89,7 +89,8 @@ pub(crate) struct LogView {
 }
 
 impl LogView {
-    /// The bootstrap checkpoint, which formatting writes, does not count as a snapshot, because it is never served.
+    /// The view of the log that the driver has found at startup. The bootstrap checkpoint, which formatting writes,
+    /// does not count as a snapshot, because it is never sent to another replica.
     pub(crate) fn new(recovered: &RecoveredLog) -> LogView {
         assert!(
             0 <= recovered.start_offset && recovered.start_offset <= recovered.end_offset,
@@ -108,6 +109,8 @@ impl LogView {
                 .collect(),
         };
 
+        // Records are deleted only once a snapshot covers them. Without one, the state before the log's start would be
+        // lost.
         assert!(view.start_offset == 0 || !view.snapshots.is_empty(), "a log that starts above 0 has a snapshot");
         view
     }
@@ -159,6 +162,7 @@ impl LogView {
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
         // The index of the first later epoch, whose start is the wanted end.
         let above = self.epochs.partition_point(|entry| entry.epoch <= epoch);
+        // Without a later epoch, the wanted one is the log's last.
         let Some(next) = self.epochs.get(above) else {
             return EpochEnd { epoch: self.last_epoch(), end_offset: self.end_offset };
         };

@@ -51,7 +51,8 @@ impl Membership {
         self.kraft_version() >= 1
     }
 
-    /// Applies the control record appended at `offset`. Returns true if it is a Voters record.
+    /// Applies the control record appended at `offset`. Returns true if it is a Voters record, after which a leader
+    /// must update its voters.
     pub(crate) fn record(&mut self, offset: Offset, record: &ControlRecord) -> bool {
         match record {
             ControlRecord::KRaftVersion(level) => self.kraft_versions.push((offset, *level)),

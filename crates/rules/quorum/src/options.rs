@@ -40,7 +40,7 @@ pub struct QuorumOptions {
     pub has_lost_log: bool,
     /// `controller.quorum.voters`; used while the log has no Voters record.
     pub static_voters: VoterSet,
-    /// `controller.quorum.bootstrap.servers`; if empty, the static voters are used.
+    /// `controller.quorum.bootstrap.servers`. The known voters are asked for the leader too.
     pub bootstrap_servers: Vec<Destination>,
     /// Without a leader, an election starts after one to two times this timeout.
     pub election_timeout_ms: i64,

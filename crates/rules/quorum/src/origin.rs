@@ -51,7 +51,8 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(recovered: &RecoveredLog, log: &LogView) -> History {
-        // A stored position counts only if the log still has it, with the same epoch.
+        // A stored position counts only if the log still has it, with the same epoch. `position_at` pairs an end offset
+        // with the epoch of the record before it.
         let stored = recovered.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
         let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
         // An empty log has no first batch, so a stored origin does not describe it. A snapshot contains only committed
@@ -74,6 +75,7 @@ impl Quorum {
     /// The summary to send with each request and response.
     pub fn log_summary(&self) -> LogSummary {
         // The driver, which does this state machine's I/O, adds the slow fsync with `LogSummary::with_slow_fsync`.
+        // `write_times.own` is this replica's longest blocking write in the current election.
         LogSummary {
             node_id: self.options.local.id,
             origin: self.history.origin,
@@ -93,8 +95,8 @@ impl Quorum {
 
     /// A value for `RecoveredLog::committed` at the next start. Storing it needs no fsync.
     pub fn committed_position(&self) -> Option<EpochEnd> {
-        // A possible voter that finds a stored position beyond its log end concludes that it has lost records. So it
-        // stores no position that is not durable yet.
+        // A possible voter (`must_sync`) that finds a stored position beyond its log end concludes that it has lost
+        // records. So it stores no position that is not durable yet.
         let durable = if self.must_sync() { self.log.synced_end_offset() } else { Offset::MAX };
         self.log.position_at(self.history.committed.end_offset.min(durable))
     }
@@ -130,7 +132,8 @@ impl Quorum {
         }
     }
 
-    /// Like `step`, for a request or a response that may have come with its sender's summary.
+    /// Like `step`, which handles one input of the Raft state machine and appends its effects to `out`, but first
+    /// compares the logs. `sender` is the summary that came with the request or the response, if it had one.
     pub fn step_from(&mut self, now: Now, sender: Option<&LogSummary>, input: Input, out: &mut Vec<Output>) {
         // A request from another cluster fails in `step` with its own error, so its summary is ignored.
         let is_this_cluster = match &input {
@@ -145,8 +148,8 @@ impl Quorum {
             return self.step(now, input, out);
         }
 
-        // An empty replica adopts the sender's origin with its epoch, so that it never spreads the epoch without the
-        // origin.
+        // An empty replica adopts the origin of a sender that is a voter, together with its epoch, so that it never
+        // spreads the epoch without the origin.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
         // A fetch without an error or a divergence shows that the sender's log continues this one.
         let continues_log = matches!(&input, Input::Response { result: Ok(Response::Fetch(fetch)), .. }
@@ -155,8 +158,9 @@ impl Quorum {
             self.history.origin = self.history.origin.or(sender.origin);
         }
 
-        // The voting restrictions need the sender's log end and committed position, and the election timers need the
-        // duration of its writes. Its voter set is kept only while its message is handled.
+        // A replica that may have lost records restricts its votes, and needs the sender's log end and committed
+        // position for that. The election timers need the duration of the sender's writes. The sender's voter set
+        // serves only to decide its own vote request, so it is kept only while its message is handled.
         self.record_summary(sender);
         self.record_write_time(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
@@ -169,6 +173,7 @@ impl Quorum {
         let differ = |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(own, other)| own != other);
         let own = self.history.committed;
         let other = peer.committed;
+        // Positions are ordered by epoch, then by offset.
         let earlier = own.min(other);
         let later = own.max(other);
 
@@ -176,7 +181,6 @@ impl Quorum {
         let first_batches_differ = differ(self.history.checksum(other.epoch), peer.epoch_checksum);
         // In one log, the later of two positions has the higher offset.
         let positions_conflict = earlier != later && earlier.end_offset >= later.end_offset;
-        // Positions are ordered by epoch, then by offset.
         let is_unrelated = origins_differ
             || first_batches_differ
             || positions_conflict

@@ -21,7 +21,8 @@ use crate::role::Role;
 use crate::state::QuorumState;
 
 impl Quorum {
-    /// Persists the election state if it has changed.
+    /// Requests a write of `quorum-state` if the election state differs from the one last requested. The quorum does no
+    /// I/O itself: its caller executes the outputs in `out` in their order.
     pub(crate) fn persist(&mut self, out: &mut Vec<Output>) {
         // With a dynamic voter set (kraft.version 1) the voters are in the log, so only format 0 of the file lists
         // them.
@@ -40,7 +41,7 @@ impl Quorum {
 
         self.persisted = Some(state.clone());
         match out.last_mut() {
-            // No output depends on the previous state, so one write is enough.
+            // No output follows the previous `Persist`, so nothing depends on its state and one write is enough.
             Some(Output::Persist(last)) => *last = state,
             _ => out.push(Output::Persist(state)),
         }
@@ -87,6 +88,7 @@ impl Quorum {
         if self.committed.is_none_or(|committed| committed < high_watermark) {
             self.committed = Some(high_watermark);
             // `history.committed` pairs the offset with its epoch, and also covers commits before the last restart.
+            // `position_at` finds no epoch if neither the log nor the latest snapshot has the record before the offset.
             if let Some(position) = self.log.position_at(high_watermark) {
                 self.history.committed = self.history.committed.max(position);
             }

@@ -53,7 +53,9 @@ pub(crate) struct Election {
 #[derive(Debug)]
 pub struct Quorum {
     pub(crate) options: QuorumOptions,
+    /// What identifies the committed log, so that a peer with an unrelated log is detected.
     pub(crate) history: History,
+    /// The state of the voting restrictions that Vltava adds to Raft's rules.
     pub(crate) eligibility: Eligibility,
     /// The last epoch in which this replica committed records as the only voter, since it started.
     pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
@@ -62,24 +64,29 @@ pub struct Quorum {
     pub(crate) leader_endpoints: Endpoints,
     pub(crate) role: Role,
     pub(crate) log: LogView,
+    /// The voter set and kraft.version, with their history by offset.
     pub(crate) membership: Membership,
+    /// The request in flight or the retry backoff of each peer.
     pub(crate) connections: Connections,
     pub(crate) random: Random,
     /// The last reported high watermark. It never decreases while the process runs.
     pub(crate) committed: Option<Offset>,
     /// The snapshot that is being installed. Meanwhile the replica neither fetches nor becomes a candidate.
     pub(crate) installing: Option<SnapshotId>,
+    /// The last content of `quorum-state` that was read at startup or passed to the driver to be written.
     pub(crate) persisted: Option<QuorumState>,
     /// The log end offset and the epoch of the last `Output::Sync`.
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
     pub(crate) shutting_down: bool,
     /// Set from the loss of a leader until a live leader is found.
     pub(crate) failover: Option<Failover>,
+    /// The durations of the writes in which the driver was blocked.
     pub(crate) write_times: WriteTimes,
     /// The number of role transitions. `poll` uses it to detect that the role has changed.
     pub(crate) transitions: u64,
     /// The epoch and the leader of the last `Output::LeaderChanged`.
     announced: (LeaderEpoch, Option<NodeId>),
+    /// The time of the last poll, on the clock that stops during blocking writes.
     pub(crate) polled_at: Duration,
     /// The last poll stopped at `MAX_TRANSITIONS_PER_STEP`, so the next tick is due at once.
     needs_poll: bool,
@@ -214,8 +221,9 @@ impl Quorum {
         }
     }
 
-    /// Passes a peer's response, or the failure of the request, to the handler for that type of request. Each handler
-    /// returns false if the exchange made no progress, which starts the retry backoff for the peer.
+    /// Passes a peer's response, or the failure of the request, to the handler for that type of request. `correlation`
+    /// is the id that the request got when it was sent. Each handler returns false if the exchange made no progress,
+    /// which starts the retry backoff for the peer.
     fn handle_response(
         &mut self,
         now: Now,
@@ -226,8 +234,8 @@ impl Quorum {
     ) {
         // The request is unknown if a role transition or a newer request has replaced it.
         let Some(kind) = self.connections.complete(from, correlation) else { return };
-        // If the driver has reported this peer as a lost leader, the failure confirms that and brings the election
-        // forward.
+        // The driver, which does the I/O, may have reported this peer as a lost leader (`Input::LeaderLost`). That is
+        // only a hint. A failed request confirms it, and brings the election forward.
         if result.is_err() {
             self.confirm_leader_loss(now, from);
         }
@@ -243,12 +251,15 @@ impl Quorum {
                 self.on_end_epoch_response(now, from, &response, out)
             }
             (RequestKind::Fetch, Ok(Response::Fetch(response))) => self.on_fetch_response(now, from, response, out),
+            // A heartbeat is a fetch that only shows that both sides are alive. A voter sends it while it waits for an
+            // fsync.
             (RequestKind::Heartbeat, Ok(Response::Fetch(response))) => {
                 self.on_heartbeat_response(now, from, &response, out)
             }
             (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
                 self.on_fetch_snapshot_response(now, from, response, out)
             }
+            // A follower sends AddRaftVoter and RemoveRaftVoter only to join the voter set automatically.
             (RequestKind::AddVoter, Ok(Response::AddVoter(response))) => {
                 self.on_join_response(from, response.error, out)
             }
@@ -258,12 +269,16 @@ impl Quorum {
             (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
                 self.on_update_response(now, from, &response, out)
             }
-            // A leader without UpdateRaftVoter cannot use the update, so the follower stops sending it.
+            // A follower sends UpdateRaftVoter to give the leader its endpoints and its kraft.version range. A leader
+            // that does not support the request cannot use these, so the follower stops sending it.
             (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
+            // The leader sends ApiVersions to a replica that it adds or updates, to check its kraft.version range. That
+            // change waits for the result, so the handler gets a failure too.
             (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
                 self.on_api_versions(now, from, Ok(response.kraft_version), out)
             }
             (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
+            // The voter does not support pre-votes, so this replica becomes a candidate at once.
             (RequestKind::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
             // The peer is unreachable, which is ordinary and raises no alarm.
             (_, Err(ErrorCode::BrokerNotAvailable)) => false,
@@ -455,7 +470,9 @@ impl Machine for Quorum {
                 out.push(Output::Respond { ticket, response });
             }
             Input::Resign { epoch } => self.on_resign(epoch),
+            // This is only a hint, which may be late or false, that the leader has refused a connection.
             Input::LeaderLost { epoch, leader_id } => self.on_leader_lost(now, epoch, leader_id),
+            // A voter that cannot write its log does not become a candidate, and resigns unless it is the only voter.
             Input::Writable(is_writable) => self.on_writable(is_writable),
             Input::Shutdown => self.shutting_down = true,
         }

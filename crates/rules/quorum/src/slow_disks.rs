@@ -50,9 +50,12 @@ impl WriteTimes {
 }
 
 impl Quorum {
-    /// The driver calls this before the next step when a write has blocked it. It must report every `Persist`, because
-    /// a replica with a fast disk also waits for the slow ones.
-    /// The driver does the state machine's I/O, and `Persist` is its write of the `quorum-state` file.
+    /// Applies rules 2 and 3 after a write has blocked the driver for `took`: it excludes that time from the replica's
+    /// clock, and extends the election or check-quorum timer.
+    ///
+    /// The driver does the state machine's I/O, and calls this before the next step. It must report every `Persist`,
+    /// its write of the `quorum-state` file, even a fast one, because a replica with a fast disk also waits for the
+    /// slow ones.
     pub fn write_returned(&mut self, took: Duration) {
         let longest_counted = self.fetch_timeout() * MAX_WRITE_FETCH_TIMEOUTS;
         let times = &mut self.write_times;
@@ -61,17 +64,19 @@ impl Quorum {
         let longest = times.own.max(times.others).min(longest_counted);
 
         let extension = longest.saturating_sub(FAST_WRITE) * WRITES_PER_STEP;
-        // A timer that runs through several writes is extended only once.
+        // A timer that runs through several writes must be extended only once. So the deadline is capped at the longest
+        // possible timer plus one extension, counted from the state machine's last poll.
         let longest_timer_ms = self.options.check_quorum_ms().max(self.options.election_timeout_ms.saturating_mul(2));
-        // So the deadline is capped at the longest possible timer plus one extension, counted from the last step.
         let latest = self.polled_at + Duration::from_millis(longest_timer_ms.max(0) as u64) + extension;
 
         let deadline = match &mut self.role {
+            // An observer has no election deadline.
             Role::Unattached(unattached) => unattached.election_deadline.as_mut(),
             Role::Prospective(prospective) => Some(&mut prospective.election_deadline),
             Role::Candidate(candidate) => Some(&mut candidate.election_deadline),
             Role::Leader(leader) => Some(&mut leader.check_quorum_deadline),
-            // A known leader has finished its writes, and a resigned one waits for no other node.
+            // A follower's leader has finished the writes of its election, and a resigned replica waits for no other
+            // node.
             Role::Follower(_) | Role::Resigned(_) => None,
         };
         if let Some(deadline) = deadline {
@@ -102,6 +107,7 @@ impl Quorum {
         let Role::Follower(follower) = &self.role else { return None };
         // Without a snapshot installation, only a pending fsync prevents a fetch.
         let awaits_fsync = self.installing.is_none() && !self.may_fetch();
+        // `is_writable` is false once the driver has reported that the log cannot be written, as on a hanging disk.
         if !awaits_fsync || !self.is_voter() || !self.eligibility.is_writable {
             return None;
         }

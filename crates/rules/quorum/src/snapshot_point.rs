@@ -21,6 +21,7 @@ impl Quorum {
     /// Describes a snapshot of the records below `end_offset`. The caller must pass a committed offset.
     ///
     /// Returns `None` if the log does not contain the record before `end_offset`, or if a snapshot already ends there.
+    /// It also does if kraft.version is 1 or higher but no voter set precedes `end_offset`.
     pub fn snapshot_point(&self, end_offset: Offset) -> Option<SnapshotPoint> {
         let id = SnapshotId::new(end_offset, self.log.epoch_before(end_offset)?);
         // Only an existing snapshot has a size.

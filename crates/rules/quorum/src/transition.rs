@@ -22,6 +22,7 @@ impl Quorum {
         self.persist(out);
         // Responses to the old role's requests must not reach the new role.
         self.connections.reset_all();
+        // `poll` detects a change of the role by this counter.
         self.transitions += 1;
         match std::mem::replace(&mut self.role, role) {
             Role::Leader(leader) => self.leave_leadership(*leader, out),
@@ -44,6 +45,7 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) {
         assert!(epoch >= self.election.epoch, "the epoch must not decrease");
+        // An observer never starts an election, so it has no deadline.
         let deadline = if self.is_voter() { Some(self.remaining_deadline(now)) } else { None };
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id, voted };
@@ -96,6 +98,7 @@ impl Quorum {
         // During a failover each further round gets a longer timeout, so the round is counted first.
         self.count_failover_round();
         let election_deadline = self.election_deadline(now);
+        // `yielded` is set later if this replica stops its round in favour of a better candidate.
         self.enter(Role::Prospective(Prospective { votes, election_deadline, yielded: false }), out);
         if won {
             self.become_candidate(now, out);
@@ -130,13 +133,17 @@ impl Quorum {
         self.become_leader(now, granting_voters, out);
     }
 
-    /// Starts the epoch as its leader, and appends the LeaderChange record that lists the `granting_voters`.
+    /// Starts the epoch as its leader, and appends the LeaderChange record that lists the `granting_voters`. `out`
+    /// collects the actions for the driver, which does the I/O.
     fn become_leader(&mut self, now: Now, granting_voters: Vec<NodeId>, out: &mut Vec<Output>) {
         let local = self.options.local.id;
+        // The vote need not be kept, because no vote is granted in an epoch whose leader is known.
         self.election = Election { leader_id: Some(local), voted: None, ..self.election };
         self.leader_endpoints = self.options.endpoints.clone();
+        // A failover is the time after the loss of a leader, in which the timers are shorter.
         self.end_failover();
-        // The leader's log defines the epoch, so the voting restrictions for a replica that may have lost records end.
+        // A replica that may have lost records, for example with its disk, is restricted in elections. The leader's log
+        // is complete by definition, so those restrictions end.
         self.eligibility.completeness = Completeness::Complete;
 
         let epoch_start_offset = self.log.end_offset();
@@ -149,8 +156,10 @@ impl Quorum {
         records.extend(self.voters_of_new_epoch());
         self.append_control(records, out);
 
+        // The controller becomes active only after the record at `epoch_start_offset` is committed.
         out.push(Output::BecameLeader { epoch: self.election.epoch, epoch_start_offset });
-        // This initializes the leader's durable offset with the part of the log that is already fsynced.
+        // The leader counts toward the high watermark only with the part of its log that is fsynced. This initializes
+        // that offset.
         self.leader_log_is_durable(out);
     }
 
@@ -174,6 +183,7 @@ impl Quorum {
     }
 
     /// Resigns and keeps the epoch. The voters are notified, and elect a successor in a higher epoch.
+    /// `preferred` has the preferred successors: the other voters, by descending log end offset.
     pub(crate) fn become_resigned(&mut self, now: Now, preferred: Vec<ReplicaKey>, out: &mut Vec<Output>) {
         let role = self.resigned_role(now, preferred);
         self.enter(role, out);
@@ -204,6 +214,8 @@ impl Quorum {
         Role::Candidate(Candidate { votes, election_deadline: self.election_deadline(now) })
     }
 
+    /// A follower that has had no response yet. At `update_deadline` it checks whether its own entry in the voter set
+    /// is current. With kraft.version 0, `leader_is_updated` says that the leader knows its listeners and versions.
     pub(crate) fn follower_role(&self, now: Now) -> Role {
         Role::Follower(Follower {
             fetch_deadline: now.after_ms(self.options.fetch_timeout_ms),
@@ -216,6 +228,7 @@ impl Quorum {
 
     pub(crate) fn resigned_role(&mut self, now: Now, preferred: Vec<ReplicaKey>) -> Role {
         let local = self.options.local.id;
+        // These voters have yet to acknowledge EndQuorumEpoch.
         let unacknowledged = self.membership.voters().ids().filter(|id| *id != local).collect();
         Role::Resigned(Resigned { election_deadline: self.election_deadline(now), unacknowledged, preferred })
     }

@@ -122,7 +122,8 @@ impl VoterSet {
         }))
     }
 
-    /// Converts the set to a Voters record.
+    /// Converts the set to a Voters record, the control record that stores it in the metadata log or a snapshot.
+    /// A voter whose directory id is unknown gets the zero id.
     pub fn to_record(&self) -> wire::VotersRecord {
         let voters = self.0.values().map(|voter| voters_record::Voter {
             voter_id: voter.key.id,
@@ -144,6 +145,7 @@ impl VoterSet {
             },
             ..Default::default()
         });
+        // This is the version of the record's schema, not a kraft.version level.
         wire::VotersRecord { version: 0, voters: voters.collect(), ..Default::default() }
     }
 
@@ -236,7 +238,8 @@ impl VoterSet {
         self.iter().all(|voter| voter.kraft_version.contains(kraft_version))
     }
 
-    /// Returns true if the two sets differ by at most one voter, so that their majorities intersect.
+    /// Returns true if each set has at most one voter that the other lacks. If only one voter is added or removed, the
+    /// majorities of the two sets intersect.
     pub fn overlaps(&self, other: &VoterSet) -> bool {
         // The number of voters in `set` that `other_set` lacks. Another directory id makes another voter.
         let missing = |other_set: &VoterSet, set: &VoterSet| {

@@ -26,11 +26,12 @@ impl Votes {
     }
 
     /// Requires the votes of all voters to win the round.
+    /// A candidate with an empty log can need this, so that voters that have lost their disks cannot start a new log.
     pub(crate) fn unanimous(self) -> Votes {
         Votes { needed: self.voters.len().max(1), ..self }
     }
 
-    /// Makes the round impossible to win.
+    /// Makes the round impossible to win, for a replica that must not lead.
     pub(crate) fn unwinnable(self) -> Votes {
         Votes { needed: self.voters.len() + 1, ..self }
     }

@@ -101,6 +101,18 @@ fn voter_is_added_when_it_responds_and_has_caught_up() {
 }
 
 #[test]
+fn voter_change_is_in_progress_until_it_is_committed() {
+    let mut script = leader();
+    assert!(!script.quorum.is_changing_voters());
+    script.request(add(2, true));
+    script.respond(2, supports(0, 1));
+    script.synced(4);
+    assert!(script.quorum.is_changing_voters());
+    fetch_from(&mut script, 2, 4);
+    assert!(!script.quorum.is_changing_voters());
+}
+
+#[test]
 fn add_voter_can_be_acknowledged_before_the_commit() {
     let mut script = leader();
     script.request(add(2, false));
@@ -409,4 +421,18 @@ fn sole_voter_with_a_higher_epoch_does_not_depose_the_leader_of_another_quorum()
     assert_eq!(script.request(Request::BeginQuorumEpoch(begin)), [format!("alarm: {alarm}"), rejection]);
     // A former leader of its own quorum is only fenced.
     assert!(!script.begin(2, 0)[0].starts_with("alarm"));
+}
+
+#[test]
+fn observer_finds_the_voters_of_its_log_after_all_bootstrap_servers_were_replaced() {
+    const BOOTSTRAP_SERVER: NodeId = -2;
+    let mut options = dynamic_options();
+    options.bootstrap_servers = quorum::parse_bootstrap_servers("gone:9093").expect("valid");
+    let mut script = Script::start(options, None, &formatted(&[5]));
+
+    let mut lines = script.lines();
+    if lines.iter().any(|line| line.ends_with("to -2")) {
+        lines.extend(script.respond(BOOTSTRAP_SERVER, Err(ErrorCode::NetworkException)));
+    }
+    assert!(lines.iter().any(|line| line.starts_with("send fetch") && line.ends_with("to 5")), "{lines:?}");
 }

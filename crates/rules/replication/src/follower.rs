@@ -40,6 +40,7 @@ pub struct SessionFetch<K> {
 #[derive(Debug)]
 struct Entry {
     position: Position,
+    /// The number of consecutive errors, which determines the backoff.
     errors: u32,
 }
 
@@ -49,8 +50,10 @@ pub struct FetchSession<K> {
     id: i32,
     epoch: i32,
     partitions: HashMap<K, Entry>,
-    /// May repeat a key, or have one that was removed or delayed since. A set would allocate for each request.
+    /// The partitions that the next request must name. It may repeat a key, or have one that was removed or delayed
+    /// since. A set would allocate for each request.
     changed: Vec<K>,
+    /// The partitions that the next request removes from the leader's session.
     forgotten: BTreeSet<K>,
     /// Partitions that are left out until the given time.
     delayed: BTreeMap<K, Duration>,
@@ -113,8 +116,8 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
         self.delayed.values().copied().min()
     }
 
-    /// The next request; `None` if no partition can be fetched now. [`FetchSession::accepted`] or
-    /// [`FetchSession::reset`] must follow.
+    /// The next request; `None` if no partition can be fetched now. A request that names no partition still fetches all
+    /// those in the leader's session. [`FetchSession::accepted`] or [`FetchSession::reset`] must follow it.
     pub fn next_fetch(&mut self, now: Duration) -> Option<SessionFetch<K>> {
         if !self.delayed.is_empty() {
             self.resume_delayed(now);
@@ -131,7 +134,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
             forgotten.extend(std::mem::take(&mut self.forgotten));
         }
         if self.epoch == 0 {
-            // A full fetch names every partition, and replaces the session.
+            // Epoch 0 is a full fetch. It names every partition and replaces the session, so nothing needs forgetting.
             self.changed.extend(self.partitions.keys().cloned());
             forgotten.clear();
         }
@@ -166,7 +169,8 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
         self.epoch = if session_id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
     }
 
-    /// The leader's state of the session is unknown. The next fetch is a full one and closes the old session.
+    /// The leader's state of the session is unknown. The next fetch is a full one. It carries the old session id, which
+    /// makes the leader close that session.
     pub fn reset(&mut self) {
         self.epoch = 0;
     }
@@ -177,6 +181,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
 /// The leader returned the end offset of its largest epoch that is not above the follower's last one. `own_end` is
 /// the end of that epoch, or of the largest one below it, in the follower's log. Records from the lower of the two on
 /// differ. If the follower lacks the epoch, earlier records can differ too, and its next fetch finds that out.
+/// `own_end` is `None` if the follower's log knows no end for the epoch.
 pub fn truncation_offset(leader_end: Offset, own_end: Option<Offset>, log_end: Offset) -> Offset {
     leader_end.min(own_end.unwrap_or(log_end)).min(log_end)
 }

@@ -85,7 +85,8 @@ impl Leader {
             if follower.log_end < self.local_end && now.saturating_sub(follower.caught_up) > max_lag {
                 follower.standing = Standing::Lagging;
             } else if follower.standing == Standing::KeepingUp {
-                // A follower that stops while it joins must not hold the high watermark for long.
+                // The high watermark waits for a follower that keeps up, even outside the ISR. One that stops while it
+                // joins must not hold it for long, so only its next fetch restores the standing.
                 follower.standing = Standing::Fetching;
             }
         }
@@ -138,7 +139,9 @@ impl Leader {
             return None;
         }
         let in_sync: Vec<NodeId> = change.isr.iter().map(|&(node, _)| node).collect();
-        // The response does not say whether the controller keeps a removed replica eligible, so assume that it does.
+        // The leader leaves replicas that a reassignment adds (`uncounted_replicas`) out of its minimum ISR only while
+        // no replica outside the ISR is eligible as leader. The response does not say whether the controller keeps a
+        // removed replica eligible, so assume that it does.
         let has_shrunk = self.view.in_sync.iter().any(|node| !in_sync.contains(node));
         let uncounted_replicas = if has_shrunk { 0 } else { self.view.uncounted_replicas };
         let view =
@@ -207,20 +210,23 @@ impl Leader {
 
     /// The reason for the next ISR change, if one is due. Each change adds or removes a single follower.
     fn due_change(&self) -> Option<IsrReason> {
-        // After an unclean election, the controller allows no further member until the leader has reported its
-        // recovery.
+        // `view` is the partition's state as the controller has committed it. After an unclean election, the controller
+        // allows no further member until the leader has reported its recovery.
         if self.view.is_recovering {
             return Some(IsrReason::Recovered);
         }
 
-        // A closed connection is only a hint, so it never takes the ISR below `min.insync.replicas`.
+        // A closed connection or a withdrawn partition is only a hint, so it never takes the ISR below
+        // `min.insync.replicas`. The controller's minimum is used, which counts the replicas that a reassignment adds.
         let can_spare_one = self.view.in_sync.len() > self.controller_min_in_sync();
-        // Earlier leaders may have committed any record before this epoch's start, so a new member needs those too.
+        // `start` is the first offset of this leader epoch. Earlier leaders may have committed any record before it,
+        // even above this leader's high watermark, so a new member needs those too.
         let committed = self.high_watermark().max(self.start());
         self.followers.iter().find_map(|follower| match (follower.is_in_isr, follower.standing) {
             (true, Standing::Lagging) => Some(IsrReason::Lagging(follower.node)),
             (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(follower.node)),
             (true, Standing::Withdrawn) if can_spare_one => Some(IsrReason::Withdrawn(follower.node)),
+            // The canary is a deliberate bug that only tests turn on.
             (false, Standing::Fetching | Standing::KeepingUp)
                 if follower.log_end >= committed || types::canary::planted("follower-joins-isr-early") =>
             {

@@ -24,9 +24,10 @@ pub struct Follower {
     pub(crate) connection: Option<u64>,
     /// The leader's log end offset and the time at its last fetch.
     pub(crate) last_fetch: Option<(Offset, Duration)>,
-    /// What its last fetch, disconnection or lag check has shown. It decides on ISR changes.
+    /// Whether it keeps up, lags or has disconnected, as its last fetch, disconnection or lag check has shown. The
+    /// leader proposes ISR changes from this.
     pub(crate) standing: Standing,
-    /// It is in the ISR of the current registration. Each fetch needs that several times.
+    /// Whether it is in the ISR of the current registration. This is cached, because each fetch needs it several times.
     pub(crate) is_in_isr: bool,
 }
 
@@ -120,6 +121,7 @@ impl Leader {
         now: Duration,
     ) -> Leader {
         let others = view.replicas.iter().filter(|&&node| node != view.node);
+        // The previous leader may have committed withheld records, so the high watermark can start above `local_end`.
         let mut leader = Leader {
             start: withheld.end,
             local_end: withheld.start,
@@ -197,7 +199,7 @@ impl Leader {
     /// `min.insync.replicas`, capped at the replication factor.
     #[inline]
     pub fn required_in_sync(&self) -> usize {
-        // A move must not raise the minimum, or a partition with one replica would reject writes until it ends.
+        // A reassignment must not raise the minimum, or a partition with one replica would reject writes until it ends.
         self.min_in_sync.min(self.view.replicas.len() - self.view.uncounted_replicas)
     }
 
@@ -233,7 +235,8 @@ impl Leader {
         if view.partition_epoch < self.view.partition_epoch {
             return None;
         }
-        // Such a response does not say whether it has ended a reassignment, or left a replica eligible.
+        // Such a response does not say whether it has ended a reassignment, or left a replica eligible. So the metadata
+        // log's registration of the same partition epoch may still correct `uncounted_replicas`.
         if view.partition_epoch == self.view.partition_epoch {
             let is_corrected =
                 view.uncounted_replicas != self.view.uncounted_replicas && view.replicas == self.view.replicas;
@@ -278,7 +281,7 @@ impl Leader {
         self.advance()
     }
 
-    /// Records a follower's fetch. Returns the high watermark if it moved.
+    /// Records a follower's fetch. Returns the high watermark if it moved. A broker without a replica is ignored.
     pub fn fetched(&mut self, fetch: &FollowerFetch, now: Duration) -> Option<Offset> {
         let local_end = self.local_end;
         let follower = self.followers.iter_mut().find(|follower| follower.node == fetch.node)?;
@@ -302,7 +305,8 @@ impl Leader {
         follower.connection = Some(fetch.connection);
         follower.log_end = fetch.offset;
         follower.log_start = fetch.log_start;
-        // `Unknown` keeps a follower from being proposed for the ISR.
+        // `Unknown` keeps a follower from being proposed for the ISR. `Fetching` means that it is still behind what the
+        // leader had at its previous fetch.
         follower.standing = match caught_up_at {
             _ if !fetch.is_eligible => Standing::Unknown,
             Some(_) => Standing::KeepingUp,

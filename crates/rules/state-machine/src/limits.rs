@@ -4,7 +4,10 @@
 //!  the part that rejects ── note(&LIMIT) ─▶ Rejections ── take() ─▶ the node's survey ─▶ a condition with the key
 //! ```
 //!
-//! Noting reads no clock and writes no log line, so a ledger can do it in `decide`. It never affects a decision.
+//! The survey is a periodic task. It raises a *condition*, a named report for the operator, with the limit's key.
+//!
+//! Noting reads no clock and writes no log line, so a replicated state machine (`Ledger`) can do it in `decide`. It
+//! never affects a decision.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +16,8 @@ use types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 use self::Bound::{Fixed, InternalTopic, Node, OpenFiles, Topic};
 
-/// The groups or topics that are named for one limit. Further ones are named when these have ended.
+/// The maximum number of groups or topics that are named for one limit. Further ones are named only when the rejections
+/// of these have ended.
 pub const MAX_SUBJECTS: usize = 20;
 
 /// The keys of an internal topic that limit what a coordinator writes at once.
@@ -123,7 +127,8 @@ impl Rejections {
         self.note_for(limit, no_subject, needed_unknown);
     }
 
-    /// Notes a rejection with its [`Rejection::subject`] and [`Rejection::needed`].
+    /// Notes a rejection. `subject` is the group or topic that it concerns, or empty. `needed` is the value at which
+    /// the limit would have allowed the work, or zero if that is unknown.
     /// Once a limit has `MAX_SUBJECTS` subjects, rejections for further ones are dropped until the next `take`.
     #[cold]
     pub fn note_for(&self, limit: &'static Limit, subject: &str, needed: usize) {

@@ -50,11 +50,12 @@ pub fn assign(subtopologies: &[Tasks], members: &[Member], standby_replicas: usi
     let mut state = State::new(members);
     state.assign_active(&tasks, [&previous_active, &previous_standby]);
 
-    // The remaining tasks are the stateful ones. The quota is the average number of tasks per member in both roles.
     let active_count = tasks.len();
     // A process never gets a task twice, and one process has the active task.
     let replicas = standby_replicas.min(state.process_tasks.len() - 1);
+    // Only stateful tasks get standbys.
     tasks.retain(|task| subtopologies[task.subtopology].is_stateful);
+    // The quota is the average number of tasks per member in both roles.
     let quota = (active_count + tasks.len() * replicas).div_ceil(members.len());
     state.assign_standbys(&tasks, replicas, quota, [&previous_standby, &previous_active]);
     state.assignments
@@ -160,13 +161,15 @@ impl State {
         }
     }
 
-    /// Assigns every task once. `preferred` has the previous owners that are tried first and second.
+    /// Makes each task active on one member. A task goes to its owner in `preferred[0]` (the previous active tasks),
+    /// else to one in `preferred[1]` (the previous standbys), else to the least loaded member.
     fn assign_active(&mut self, tasks: &[TaskId], preferred: [&Owners; 2]) {
         let share = tasks.len() / self.assignments.len();
         // The number of members that may still exceed the share by one.
         let mut spare = tasks.len() % self.assignments.len();
 
-        // A member above its quota keeps its low partitions, so it gives up tasks of every subtopology.
+        // Owners take their tasks back in this order. So one that had more than its quota keeps the low partitions of
+        // each subtopology, instead of losing whole subtopologies.
         let mut unassigned = tasks.to_vec();
         unassigned.sort_by_key(|task| (task.partition, task.subtopology));
         for owners in preferred {

@@ -87,7 +87,8 @@ impl std::error::Error for PlanError {}
 /// Partition counts by topic name.
 type Counts<'a> = BTreeMap<&'a str, i32>;
 
-/// Plans a topology. `partitions_of` returns the partition count of a topic that exists.
+/// Computes the tasks of a topology, the partition counts of its internal topics, and which of those must be created.
+/// `partitions_of` returns the partition count of a topic, or `None` if the topic does not exist.
 pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Option<i32>) -> Result<Plan, PlanError> {
     let mut counts = source_counts(subtopologies, partitions_of)?;
     for topic in subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics) {
@@ -96,7 +97,8 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
         }
     }
 
-    // The counts so far are those of existing topics, or are set by the topology. Only derived ones may change.
+    // The counts so far are those of the source topics, or are set by the topology, and so are rigid.
+    // `copartition` may change only the counts that are derived next.
     let mut rigid: BTreeSet<&str> = counts.keys().copied().collect();
     derive_repartition_counts(subtopologies, &mut counts)?;
     // Topics that are joined form a copartition group, and need equal partition counts.
@@ -108,6 +110,7 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
     // Each internal topic with the partition count that it needs.
     let mut internal: BTreeMap<&str, (&InternalTopic, i32)> = BTreeMap::new();
     for subtopology in subtopologies {
+        // A subtopology has one task for each partition of its input with the most partitions.
         let count = widest_input(subtopology, &counts);
         if count == 0 {
             return Err(PlanError::InvalidTopology(format!("Subtopology {} reads no topic.", subtopology.id)));
@@ -115,6 +118,7 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
         plan.tasks.push(Tasks { count, is_stateful: !subtopology.changelog_topics.is_empty() });
 
         for topic in &subtopology.repartition_source_topics {
+            // `derive_repartition_counts` has given each of these topics a count, so the fallback is not used.
             let partitions = counts.get(topic.name.as_str()).copied().unwrap_or(count);
             internal.insert(&topic.name, (topic, partitions));
         }

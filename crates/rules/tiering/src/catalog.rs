@@ -42,7 +42,7 @@ pub struct PartitionCatalog {
     pub created_by: Option<Offset>,
     /// When the last copy started.
     pub copied_ms: TimestampMs,
-    /// The version that was applied with its last record.
+    /// The `version` that the caller passed to `Catalog::apply` with the partition's last record.
     pub version: u64,
     segments: BTreeMap<Uuid, Entry>,
 }
@@ -100,24 +100,29 @@ impl Catalog {
         Some(partition)
     }
 
-    /// Moves a segment to the state in the record. Returns `None` if the partition or the segment is unknown.
+    /// Moves a segment to the state in the record, unless that would move it back, and returns its partition. Returns
+    /// `None` if the partition or the segment is unknown.
     fn update(&mut self, record: &RemoteLogSegmentMetadataUpdateRecord) -> Option<&mut PartitionCatalog> {
         let id = record.remote_log_segment_id.id;
         let named = &record.remote_log_segment_id.topic_id_partition;
         let partition = self.partitions.get_mut(&(named.id, named.partition))?;
+        // The record proves that a leader with its writer's epoch has existed, even if its segment is unknown.
         partition.note_leader(record.writer_epoch());
 
+        // A tagged field of Vltava marks a deletion that only aborts an unfinished copy. It must not remove a finished
+        // one, because the older segments that the copy replaces may be deleted by then.
         let is_conditional = record.if_unfinished().is_some();
         let Entry { segment, state } = partition.segments.get_mut(&id)?;
         match (*state, record.remote_log_segment_state) {
             (State::Copying, COPY_FINISHED) => {
                 *state = State::Finished;
-                // Aiven's tiered storage plug-in records the names of a segment's objects when the copy has finished.
+                // The store may have segments that Aiven's tiered storage plug-in for Kafka has written. That plug-in
+                // records the key prefix and the path of their objects in this record.
                 if let Some(location) = record.custom_metadata.as_ref().and_then(events::location_of) {
                     Arc::make_mut(segment).location = Some(location);
                 }
             }
-            // `Event::CopyAborted`, for a copy that has finished meanwhile.
+            // The writer wanted to abort the copy, but it has finished meanwhile.
             (State::Finished, DELETE_STARTED) if is_conditional => {}
             (_, DELETE_STARTED) => *state = State::Deleting,
             (_, DELETE_FINISHED) => {
@@ -173,10 +178,13 @@ impl PartitionCatalog {
             // The segment is below the log start offset.
             _ if segment.end <= chain.log().start => Some(Event::DeleteStarted),
             State::Deleting => Some(Event::DeleteStarted),
-            // If it finishes first, the segments that it shadows may be deleted.
+            // The copy may still finish, and the segments that it shadows may then be deleted. So its deletion is
+            // conditional: `CopyAborted` has no effect on a finished copy.
             State::Copying if segment.generation > 0 => Some(Event::CopyAborted),
-            // If it finishes first, replicas may delete their local copies, so other segments must have its records.
+            // The copy may still finish, and replicas may then delete their local copies. So it is deleted only if
+            // other segments have its records.
             State::Copying => {
+                // `covers` counts only segments of at least the given generation.
                 let any_generation = 0;
                 chain.covers(segment.start..segment.end, any_generation).then_some(Event::DeleteStarted)
             }
@@ -197,10 +205,12 @@ impl PartitionCatalog {
     /// the records there, which a restore would fall back on if the newer one were lost.
     /// Returns `Offset::MAX` if there is no such version.
     pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
+        // A piece is the part of a segment that the chain uses. `from` returns the pieces that end after the offset.
         let is_used = |segment: &RemoteSegment, offset| {
             chain.from(offset).first().is_some_and(|piece| piece.segment.id == segment.id)
         };
-        // A segment is outdated if it has records of this log, but the chain reads their start from another segment.
+        // A segment is outdated if it has records of this log (`valid_part`), but the chain reads their start from
+        // another segment.
         let outdated_starts = self.all().filter_map(|segment| {
             let offsets = chain.valid_part(segment);
             (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)

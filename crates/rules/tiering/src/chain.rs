@@ -57,7 +57,7 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Selects the segments for a log with these leader epochs and offsets.
+    /// Selects the segments for a log with these leader epochs, whose start and end offsets are `log`.
     /// `history` has each epoch with its first offset. Where segments overlap, the highest generation wins: 0 is a
     /// plain copy, and compaction writes higher ones.
     pub fn new(
@@ -67,6 +67,7 @@ impl Chain {
     ) -> Chain {
         let mut chain = Chain { history: history.to_vec(), log, ..Chain::default() };
 
+        // A candidate is the part of a segment that belongs to this log.
         let mut candidates = Vec::new();
         for segment in segments {
             let Range { start, end } = chain.valid_part(&segment);
@@ -75,6 +76,8 @@ impl Chain {
                 candidates.push(Piece { segment, start, end });
             }
         }
+        // Of candidates with the same start, the longest comes first. The id makes the choice independent of the order
+        // of `segments`.
         candidates.sort_by_key(|piece| (piece.start, Reverse(piece.end), piece.segment.id));
 
         // `open` has the indexes of the candidates that start at or before `offset`, the highest generation first.
@@ -205,7 +208,7 @@ impl Chain {
         self.log.start == log.start && (self.log.end == log.end || !self.exceeds_log)
     }
 
-    /// The end of what compaction has rewritten.
+    /// The end of the last piece that compaction has written, or 0 if there is none.
     pub fn rewritten_end(&self) -> Offset {
         self.rewritten_end
     }
@@ -237,9 +240,9 @@ impl Chain {
         !offsets.is_empty() && self.covers(offsets, segment.generation + 1)
     }
 
-    /// The log start offset after retention: the oldest pieces go while they are older than `oldest_ms`, or fit into
-    /// the bytes by which the log is too large. A piece after a gap says nothing about the records in the gap.
-    /// `local_start` is the first offset on the local disk.
+    /// The log start offset after retention. The oldest pieces go while they are older than `oldest_ms`, or fit
+    /// into `excess_bytes`, by which the log is too large. A piece after a gap says nothing about the records in the
+    /// gap, so it ends the search, unless the gap lies below `local_start`, the first offset on the local disk.
     pub fn retained_from(&self, oldest_ms: TimestampMs, mut excess_bytes: u64, local_start: Offset) -> Offset {
         let mut start = self.log.start;
         for piece in &self.pieces {

@@ -32,9 +32,8 @@ impl Chunks {
         Chunks { size, chunk_bytes: CHUNK_BYTES, compressed_ends: None, checksums }
     }
 
-    /// `table` is the manifest's `transformedChunks`.
-    /// It has the compressed size of each chunk, as Zstandard in Base64. `size` and `chunk_bytes` count uncompressed
-    /// bytes. Returns `None` if the table is invalid.
+    /// The layout of a compressed segment. `size` and `chunk_bytes` count uncompressed bytes. `table` is the manifest's
+    /// `transformedChunks`: the compressed size of each chunk, as Zstandard in Base64. Returns `None` if it is invalid.
     pub(crate) fn compressed(size: u32, chunk_bytes: u32, table: &str) -> Option<Chunks> {
         let table = base64::engine::general_purpose::STANDARD.decode(table).ok()?;
         let mut sizes = decode_sizes(&zstd::bulk::decompress(&table, MAX_TABLE_BYTES).ok()?)?;
@@ -102,10 +101,11 @@ impl Chunks {
     }
 }
 
-/// `count: int32 | base: int32 | width: int8 | all sizes but the last, less the base | last size: int32`. With one
-/// size, there is no base and no width.
-/// Returns the sizes, or `None` if the table is malformed. Numbers are big-endian, and `width` is the bytes of one
-/// size.
+/// Decodes the table of the chunks' compressed sizes, as Aiven's tiered storage plug-in writes it. Returns `None` if it
+/// is truncated or has an invalid width. Bytes after its end are ignored.
+///
+/// The format is `count: int32 | base: int32 | width: int8 | all sizes but the last, less the base | last size: int32`.
+/// Numbers are big-endian, and `width` is the bytes of one size. With one size, there is no base and no width.
 fn decode_sizes(mut table: &[u8]) -> Option<Vec<u64>> {
     let mut read_number = |width: usize| {
         let (digits, rest) = table.split_at_checked(width)?;
@@ -118,6 +118,7 @@ fn decode_sizes(mut table: &[u8]) -> Option<Vec<u64>> {
     if count > 1 {
         let base = read_number(4)?;
         let width = read_number(1).filter(|width| (1..=4).contains(width))?;
+        // A corrupt `count` cannot exhaust the memory, because each size consumes at least one byte of the table.
         for _ in 1..count {
             sizes.push(base + read_number(width as usize)?);
         }

@@ -36,7 +36,7 @@ pub struct Author {
     pub broker: NodeId,
     /// The epoch in which it leads the partition, or -1.
     pub leader_epoch: LeaderEpoch,
-    /// An offset of the metadata log by which the topic had been created.
+    /// An offset of the metadata log by which the topic had been created; negative if none is known.
     pub metadata_offset: Offset,
     /// Its time.
     pub now_ms: TimestampMs,
@@ -71,7 +71,8 @@ impl Author {
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record)
     }
 
-    /// The record that starts a copy, and describes the whole segment.
+    /// The record that starts a copy to the object store, and describes the whole segment. `has_aborted` is false if no
+    /// aborted transaction ends in the segment. Only a segment from Aiven's tiered storage plug-in has a `location`.
     fn started(&self, partition: &PartitionId, segment: &RemoteSegment) -> RemoteLogRecord {
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };
         // Kafka's end offset is inclusive.
@@ -89,11 +90,14 @@ impl Author {
             ..Default::default()
         };
 
+        // The `set_` methods write Vltava's tagged fields. From the writer's epoch, readers learn the partition's
+        // latest leader epoch.
         record.set_writer_epoch(i64::from(self.leader_epoch));
         if self.metadata_offset >= 0 {
             record.set_metadata_offset(self.metadata_offset);
         }
         // Only a segment that compaction has rewritten has a generation, and an offset up to which its keys were seen.
+        // Where segments overlap, the higher generation hides the lower one.
         if segment.generation > 0 {
             record.set_generation(segment.generation as i64);
             record.set_cleaned_to(segment.cleaned_to);
@@ -130,7 +134,8 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Remo
     segment.is_valid().then_some(segment)
 }
 
-/// Aiven's custom metadata is a section of tagged fields. Tag 1 has the key prefix and tag 2 the path.
+/// Parses the custom metadata that Aiven's tiered storage plug-in records for a segment. It is a section of tagged
+/// fields. Tag 1 has the key prefix and tag 2 the path.
 /// Returns these two in that order; `None` if the bytes are malformed or have neither.
 pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>; 2]>> {
     let mut reader = Reader::new(custom_metadata.clone());

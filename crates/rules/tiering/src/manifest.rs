@@ -1,8 +1,8 @@
 //! `.rsm-manifest`: the JSON object that describes a segment's other two objects, in the format of Aiven's plug-in.
 //!
 //! That plug-in fails on an unknown field, except within `remoteLogSegmentMetadata`, which it writes but never parses.
-//! Vltava keeps its checksums and the segment's generation there, in the field `vltava`. The CRC of a batch covers
-//! neither its offset nor the transaction index.
+//! Vltava keeps its checksums and the segment's generation there, in the field `vltava`. The checksums are needed
+//! because the CRC of a batch covers neither its offset nor the transaction index.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use types::Uuid;
 
 use crate::{Author, CHUNK_BYTES, ChunkChecksums, Chunks, FormatError, PartitionId, RemoteSegment};
 
-/// The ending of a manifest's name. It is written last and deleted first.
+/// The ending of a manifest's name. Of a segment's objects, the manifest is written last and deleted first.
 pub const MANIFEST_SUFFIX: &str = ".rsm-manifest";
 /// The size limit of a manifest.
 pub const MAX_MANIFEST_BYTES: u64 = 2 * 1024 * 1024;
@@ -42,7 +42,8 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Returns the `.indexes` object and the manifest of an uploaded segment.
+    /// Returns the `.indexes` object and the manifest of an uploaded segment. `author` is the uploading broker with its
+    /// present time, and `checksums` has seen all bytes of the `.log` object.
     pub fn encode(
         partition: &PartitionId,
         segment: &RemoteSegment,
@@ -61,20 +62,26 @@ impl Manifest {
             }
         }));
 
+        // Compaction writes a segment again with a higher `generation`, which takes precedence where segments overlap.
+        // It had seen the keys up to `cleaned_to`. Both are 0 for a plain copy.
         let RemoteSegment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
+        // `end` is exclusive, but the manifest's `endOffset` is inclusive.
         let last_offset = segment.end - 1;
-        // The size of the last chunk, which is full if the segment ends at a chunk boundary.
+        // The `.log` object is divided into chunks of `CHUNK_BYTES`, each with a checksum. This is the size of the last
+        // chunk, which is full if the segment ends at a chunk boundary.
         let last_chunk = size.checked_sub(1).map_or(0, |last_position| last_position % CHUNK_BYTES + 1);
         // A JSON value displays with its quotes and escapes.
         let topic = Value::from(&*partition.topic);
         let topic_id = partition.topic_id;
         let number = partition.partition;
+        // Each leader epoch comes with its first offset in the segment.
         let epochs = list(segment.epochs.iter().map(|(epoch, start)| format!(r#""{epoch}":{start}"#)));
         let chunk_crcs = list(checksums.finish().iter().map(u32::to_string));
         let indexes_crc = crc_fast::crc32_iscsi(&indexes);
         let Author { broker, now_ms, .. } = author;
 
-        // The text is built by hand, because the checksum must cover exactly the bytes before its field.
+        // The text is built by hand, because the checksum must cover exactly the bytes before its field. Vltava neither
+        // compresses nor encrypts a chunk, so its "transformed" size is the original one.
         let text = [
             format!(r#"{{"version":"1","chunkIndex":{{"type":"fixed","originalChunkSize":{CHUNK_BYTES},"#),
             format!(r#""originalFileSize":{size},"transformedChunkSize":{CHUNK_BYTES},"#),
@@ -145,6 +152,7 @@ fn parse(json: &Value) -> Option<Manifest> {
 
     // A segment's size is an int32 in Kafka, and must not be negative.
     let size = u32::try_from(number::<i32>(&index["originalFileSize"])?).ok()?;
+    // `transformedChunks` encodes the compressed size of each chunk.
     let chunks = if json["compression"].as_bool()? {
         Chunks::compressed(size, number(&index["originalChunkSize"])?, index["transformedChunks"].as_str()?)?
     } else {

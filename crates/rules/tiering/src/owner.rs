@@ -24,7 +24,7 @@ impl Owner {
     /// The size limit of the object.
     pub const MAX_BYTES: u64 = 4096;
 
-    /// Names an owner.
+    /// An owner that has not claimed the store with `vltava store claim`.
     pub fn new(cluster_id: &str, incarnation: u64) -> Owner {
         Owner { cluster_id: cluster_id.to_owned(), incarnation, is_claimed: false, accepts_loss: false }
     }
@@ -68,7 +68,7 @@ impl Lineage {
         format!("vltava/{incarnation}/lineage")
     }
 
-    /// Prefers the internal topics, which are seldom deleted.
+    /// Keeps the ids of up to `MAX_TOPICS` topics. It prefers the internal topics, which are seldom deleted.
     pub fn new<'t>(origin: Option<u64>, topics: impl Iterator<Item = (&'t str, Uuid)>) -> Lineage {
         // `false` sorts first.
         let mut topics: Vec<_> = topics.map(|(name, id)| (!name.starts_with("__"), id)).collect();
@@ -77,7 +77,7 @@ impl Lineage {
         Lineage { origin, topics, cluster_id: None }
     }
 
-    /// The same for this cluster.
+    /// Adds the cluster's id, by which [`Lineage::names_other_than`] recognizes another cluster's lineage.
     pub fn of_cluster(self, cluster_id: &str) -> Lineage {
         Lineage { cluster_id: Some(cluster_id.to_owned()), ..self }
     }

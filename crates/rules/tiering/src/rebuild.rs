@@ -73,11 +73,13 @@ impl Plan {
     }
 }
 
-/// Finds the log in the segments and sections of one partition.
-/// A section is consecutive batches in a WAL object. `mark` has the latest offsets that a leader has reported, among
-/// them `tiered_end`, below which remote segments hold the records.
+/// Finds the log in the segments and sections of one partition. A WAL object is an upload with the newest batches of
+/// diskless partitions. A section is one partition's consecutive batches in it, with the offsets `first..next`, and
+/// with the epoch, log start offset and high watermark that its leader had at the upload. `mark` has the latest offsets
+/// that a leader has reported, among them `tiered_end`, below which remote segments hold the records.
 pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
-    // An unclean election can lower the log start offset and the high watermark, so only the latest leader's count.
+    // An unclean election can lower the log start offset and the high watermark, so only the latest leader's values are
+    // used.
     let latest_epoch = sections.iter().map(|section| section.leader_epoch).fold(mark.leader_epoch, Ord::max);
     let latest_sections = || sections.iter().filter(|section| section.leader_epoch == latest_epoch);
     let mut log_start = latest_sections().map(|section| section.log_start).fold(0, Ord::max);
@@ -88,9 +90,11 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
         committed = committed.max(mark.tiered_end);
     }
 
-    // The log ends with the segment of the highest epoch and end offset that no later leader has abandoned.
+    // The tiered part of the log ends with the segment of the highest epoch and end offset that no later leader has
+    // overwritten. A segment that ends below the log start offset counts as deleted.
     let mut candidates: Vec<usize> =
         (0..segments.len()).filter(|&index| segments[index].offsets.end >= log_start).collect();
+    // `shared_sort_by_key` does what `sort_by_key` does.
     candidates.shared_sort_by_key(|&index| (segments[index].last_epoch, segments[index].offsets.end));
     let last_segment = candidates.into_iter().rfind(|&index| !is_abandoned(&segments[index], sections, mark));
     let last = last_segment.map(|index| &segments[index]);
@@ -99,14 +103,16 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     let start = match last {
         Some(last) => tiered_start(segments, last, log_start, &mut gaps),
         None => {
-            // Without a segment the log starts with its first section, or at `committed` if that is lower.
+            // Without a segment the log starts with its first section, or at `committed` if that is lower, but not
+            // below the log start offset.
             let retained = sections.iter().filter(|section| section.next > log_start);
             let first_uploaded = retained.map(|section| section.first).min();
             first_uploaded.map_or(committed, |first| first.min(committed)).max(log_start)
         }
     };
 
-    // A new leader's log start offset can be behind what its predecessor has deleted.
+    // A new leader's log start offset can be behind what its predecessor has deleted. So missing records count as a gap
+    // only from the highest log start offset of any leader on.
     let deleted_end = sections.iter().map(|section| section.log_start).fold(mark.log_start, Ord::max);
     if deleted_end < start {
         gaps.insert(0, deleted_end..start);

@@ -1,5 +1,5 @@
 //! A broker's snapshot of one partition of `__remote_log_metadata`. The topic grows without end, so a start reads only
-//! the records after the snapshot.
+//! the records after the snapshot. A `Catalog` has the remote segments that the records of that partition describe.
 //!
 //! ```text
 //! version 0: int8 | topic id | next offset: int64 | last epoch: int32 | (length: int32, record)* | CRC-32C
@@ -14,14 +14,17 @@ use crate::{Author, Catalog, Event, State};
 const VERSION: u8 = 0;
 
 impl Catalog {
-    /// The records that rebuild this catalog, and the position up to which the topic was read.
-    /// `topic_id` is that of `__remote_log_metadata`. Returns `None` if a record cannot be encoded.
+    /// Encodes the records that rebuild this catalog, and the position up to which the topic was read: the next offset
+    /// to read, and the leader epoch of the last record read. `topic_id` is that of `__remote_log_metadata`.
+    /// Returns `None` if a record cannot be encoded.
     pub fn snapshot(&self, topic_id: Uuid, next_offset: Offset, last_epoch: LeaderEpoch) -> Option<Vec<u8>> {
         let mut content =
             [&[VERSION][..], &topic_id.to_bytes(), &next_offset.to_be_bytes(), &last_epoch.to_be_bytes()].concat();
 
         for partition in self.partitions() {
-            // The author is made up, so that replaying the records restores the partition's own fields.
+            // An `Author` has the fields of a record that describe its writer. These values are made up so that a
+            // replay restores the partition's highest leader epoch, the metadata offset by which its topic had been
+            // created (`created_by`), and the time at which its last copy started (`copied_ms`).
             let author = Author {
                 broker: NO_NODE,
                 leader_epoch: partition.leader_epoch,
@@ -29,6 +32,8 @@ impl Catalog {
                 now_ms: partition.copied_ms,
             };
             for segment in partition.all() {
+                // `CopyStarted` adds the segment in the state `Copying`, and a second record gives it any later state.
+                // Every segment of `all` has a state.
                 let last_event = match partition.state(segment.id)? {
                     State::Copying => None,
                     State::Finished => Some(Event::CopyFinished),
@@ -48,8 +53,8 @@ impl Catalog {
     }
 
     /// Reads a snapshot; `None` if it is corrupt or belongs to another topic.
-    /// Returns the catalog with the next offset to read and the leader epoch of the last record read. `version` becomes
-    /// the version of each partition in it.
+    /// Returns the catalog with the next offset to read and the leader epoch of the last record read. `version` is the
+    /// caller's number for this change of the catalog. Each partition keeps it as the number of its last change.
     pub fn from_snapshot(content: &Bytes, topic_id: Uuid, version: u64) -> Option<(Catalog, Offset, LeaderEpoch)> {
         let (body, crc) = content.split_last_chunk::<4>()?;
         if crc_fast::crc32_iscsi(body).to_be_bytes() != *crc {

@@ -8,6 +8,8 @@
 //! ```
 //!
 //! Numbers are big-endian. A section has its own CRC, because a batch's CRC covers neither its offset nor its epoch.
+//!
+//! A *section* is a run of batches of one partition. The *directory* is the part of a WAL object after its sections.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,7 +70,7 @@ pub fn checksum_of_all(buffers: &[Bytes]) -> u32 {
 /// Identifies a WAL object. It displays as the object's name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectId {
-    /// The incarnation of the bucket's owner.
+    /// The incarnation of the bucket's owner, which rises with each restore and each `vltava store claim`.
     pub incarnation: u64,
     /// The epoch of the broker that wrote it.
     pub broker_epoch: i64,
@@ -218,7 +220,8 @@ impl Directory {
         seal(out, WAL_MAGIC)
     }
 
-    /// Reads the last bytes of an object that has `size` bytes.
+    /// Decodes the directory from `tail`, the last bytes of the WAL object `object`, which has `size` bytes in all.
+    /// If `tail` is too short for the directory, `WalError::Incomplete` has the number of bytes to read.
     pub fn decode(object: ObjectId, size: u64, tail: &[u8]) -> Result<Directory, WalError> {
         let (metadata_offset, rest) = unseal(tail, size, WAL_MAGIC)?.split_first_chunk().ok_or(WalError::Corrupt)?;
         let sections = entries(rest, SECTION_BYTES)?.map(|mut entry| {

@@ -16,7 +16,7 @@ pub struct AddPartitions {
     pub transactional_id: Str,
     /// The producer's id and epoch.
     pub producer: Producer,
-    /// The client's transaction version.
+    /// The client's transaction version. From version 2, each transaction bumps the producer's epoch.
     pub client_version: i16,
     /// The partitions. A group is represented by its partition of the offsets topic.
     pub partitions: Partitions,
@@ -40,7 +40,7 @@ pub struct VerifiedPartition {
     pub topic: Str,
     /// The partition.
     pub partition: i32,
-    /// None if it is part of the transaction; TRANSACTION_ABORTABLE if not.
+    /// `ErrorCode::None` if it is part of the transaction; TRANSACTION_ABORTABLE if not.
     pub error: ErrorCode,
 }
 
@@ -97,11 +97,13 @@ impl DecisionContext<'_> {
         let id = &command.transactional_id;
         // The whole state of a transactional id must fit into one record batch.
         if !self.fits(id, &added) {
-            // A Produce request can get this error too, and MESSAGE_TOO_LARGE would make its producer split the batch.
+            // From transaction version 2, a Produce request adds its partition and gets this error too.
+            // MESSAGE_TOO_LARGE would make its producer split the batch.
             return Err(ErrorCode::PolicyViolation);
         }
         let growth = added.bytes(id).saturating_sub(transaction.bytes(id));
-        // The limit applies to all coordinators of the node together. The note lets the node report it to the operator.
+        // `memory_with` is the transactions' memory in all coordinators of the node, plus `growth`. `soft` is the state
+        // that is not in the log. It counts the rejection, so that the node can report the limit to the operator.
         if self.memory_with(growth) > self.soft.options.max_bytes {
             self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
             return Err(ErrorCode::PolicyViolation);

@@ -38,7 +38,7 @@ pub enum Answer {
     Producer(Result<Producer, ErrorCode>),
     /// To the same commands, if they need a new producer id. The driver must repeat the command with one.
     NeedsProducerId,
-    /// To `Command::VerifyPartitions`, in request order.
+    /// To `Command::VerifyPartitions`, ordered by topic and partition.
     Verified(Vec<VerifiedPartition>),
     /// To `Command::Describe`.
     Described(Result<Box<Transaction>, ErrorCode>),
@@ -61,8 +61,9 @@ impl Answer {
             ),
             Answer::Described(_) => Answer::Described(Err(error)),
             Answer::Listed(_) => Answer::Listed(Err(error)),
-            // An order has no client to receive an error, so it stays as it is.
-            // Either the transaction was not prepared after all, or the next ledger orders the markers again.
+            // An order has no client to receive an error, so it stays as it is. Either the PrepareCommit or
+            // PrepareAbort record that calls for its markers is lost too, or the coordinator that next loads the log
+            // orders them again.
             order @ Answer::WriteMarkers(_) => order,
             Answer::Done(_) => Answer::Done(error),
         }

@@ -1,5 +1,8 @@
 //! `TransactionCoordinator`, the ledger of one partition of `__transaction_state`, and `DecisionContext`, the context
 //! of one decision.
+//!
+//! A *decision* is the handling of one command or of the due timers. The *driver* is the code around the ledger that
+//! does the I/O. An *order* tells it to carry out a side effect, such as writing a transaction's markers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,6 +85,7 @@ impl Soft {
         }
     }
 
+    /// Schedules the abort for the first multiple of the check interval from the deadline on, which is in `left_ms`.
     /// Kafka aborts at its next periodic check, and applications whose transactions overrun a little depend on that.
     fn schedule_abort(&mut self, id: &Str, left_ms: i64, now: Now) {
         let deadline_ms = now.wall_ms.saturating_add(left_ms);
@@ -157,9 +161,12 @@ impl Ledger for TransactionCoordinator {
             let first_new_record = context.out.records.len();
             match timer {
                 Timer::TimeOut(id) => context.time_out(&id),
+                // The transaction was prepared when this coordinator started, so the driver is asked to write its
+                // markers.
                 Timer::Markers(id) => context.order_markers(&id, Ending::Resumed),
                 // These requests were waiting for a transaction to complete, and now fail.
                 Timer::Held(id) => context.stop_holding(&id),
+                // This removes the transactional ids that have not been used for their expiration time.
                 Timer::Expiration => context.remove_expired(),
             }
             let new_records = &context.out.records[first_new_record..];
@@ -197,6 +204,7 @@ impl<'a> DecisionContext<'a> {
             Command::VerifyPartitions(command) => self.verify_partitions(ticket, command),
             Command::End(command) => self.end(ticket, command),
             Command::MarkersWritten(command) => self.markers_written(ticket, &command),
+            // The driver has skipped an order of markers for this id, because another one was in progress.
             Command::OrderMarkers(transactional_id) => {
                 self.order_markers(&transactional_id, Ending::Resumed);
                 self.answer(ticket, Answer::Done(ErrorCode::None));
@@ -211,7 +219,7 @@ impl<'a> DecisionContext<'a> {
         self.out.answers.push((ticket, answer));
     }
 
-    /// Adds an order: a side effect that the driver carries out once the records of this decision are committed.
+    /// Adds an order, which the driver carries out once the records of this decision are committed.
     pub(crate) fn order(&mut self, answer: Answer) {
         self.out.answers.push((DRIVER, answer));
     }
@@ -221,14 +229,16 @@ impl<'a> DecisionContext<'a> {
         self.changed.get(transactional_id).or_else(|| self.durable.transactions.get(transactional_id))
     }
 
-    /// Writes the new state of a transactional id, and sets or cancels its deadline.
+    /// Adds a record with the new state of a transactional id to the decision. Schedules the abort by timeout if a
+    /// transaction opens, and cancels it if one ends. Further writes to an open transaction do not move its deadline.
     pub(crate) fn write(&mut self, transactional_id: &Str, transaction: Transaction) {
         // Reuse the stored key, or copy the id, so that it does not keep the request's buffer alive.
         let id = match self.durable.transactions.get_key_value(transactional_id.as_str()) {
             Some((id, _)) => id.clone(),
             None => transactional_id.detached(),
         };
-        // The previous producer id identifies a retry after the id has changed.
+        // The state keeps the producer id from before this write. A producer whose epochs are exhausted gets a new id,
+        // and the old one identifies its retry if that response is lost.
         let previous_producer_id = self.transaction(&id).map(|before| before.producer.id);
         let transaction = Transaction {
             previous_producer_id: previous_producer_id.unwrap_or(transaction.previous_producer_id),
@@ -252,7 +262,9 @@ impl<'a> DecisionContext<'a> {
             self.soft.timers.cancel(Timer::TimeOut(id.clone()));
         }
 
-        // Continue with the record's copy, which lacks the fields that its version cannot store.
+        // The cluster's transaction version selects the record's version, and version 0 cannot store some fields, such
+        // as the previous producer id. `changed` gets the record's copy, so that it has what applying the record will
+        // give.
         let record = TransactionRecord::of(&id, transaction, self.soft.options.transaction_version);
         if let TransactionRecord::Transaction { transaction, .. } = &record {
             self.changed.insert(id, transaction.clone());
@@ -277,6 +289,7 @@ impl<'a> DecisionContext<'a> {
         let record = TransactionRecord::of(transactional_id, transaction.clone(), options.transaction_version);
         let size = record.batch_bytes().unwrap_or(estimate);
         if size > options.max_record_bytes {
+            // The report of this limit names no group or topic.
             let no_subject = "";
             self.soft.rejections.note_for(&state_machine::limits::TRANSACTION_RECORDS, no_subject, size);
         }

@@ -2,7 +2,8 @@
 //!
 //! In transaction version 2 (request version 5 and later), every end bumps the epoch, so that no delayed request can
 //! land in the next transaction. The response has the producer id and epoch to use from then on. A retry carries the
-//! previous epoch, and gets the same response:
+//! previous epoch, and gets the same response. In the table, "again" is such a retry, and "present" is a request with
+//! the current epoch:
 //!
 //! ```text
 //!                   abort                    commit
@@ -76,7 +77,7 @@ impl DecisionContext<'_> {
         };
         if bumps_epoch {
             // The producer id has no epoch left for a client, so a new id takes over after this transaction. Without
-            // one at hand, the driver repeats the command with one.
+            // one at hand, the driver (the broker's code that runs the coordinator) repeats the command with one.
             if known.is_exhausted() {
                 let Some(fresh) = command.fresh_producer_id else {
                     return self.answer(ticket, Answer::NeedsProducerId);
@@ -102,7 +103,8 @@ impl DecisionContext<'_> {
         let known = self.known(&command.transactional_id)?;
         let current = known.producer;
         let requested = command.producer;
-        // The client is already ending its next transaction, which has to wait for this one.
+        // A prepared transaction is decided, but lacks markers. Its `successor` is the producer id and epoch for the
+        // next one. So the client is already ending that next transaction, which has to wait for this one.
         if known.state.is_prepared() && requested == known.successor() {
             return Ok(Next::Ending);
         }
@@ -127,7 +129,8 @@ impl DecisionContext<'_> {
         if !has_valid_epoch {
             return Err(ErrorCode::ProducerFenced);
         }
-        // Fencing has used the reserved epoch, with which no producer may write. A new producer gets a new id.
+        // `LAST_EPOCH` is the highest that a client gets. The one above it is reserved for fencing, and no producer may
+        // write with it. A new producer gets a new id.
         if known.state.is_complete() && current.epoch > LAST_EPOCH {
             return Err(ErrorCode::ProducerFenced);
         }
@@ -138,6 +141,7 @@ impl DecisionContext<'_> {
             (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) if is_retry => {
                 Ok(Next::Ended)
             }
+            // An abort without an open transaction succeeds, and bumps the epoch.
             (TransactionState::Empty, false) => Ok(Next::Prepare { begins: true }),
             (state, false) if state.is_complete() && !is_retry => Ok(Next::Prepare { begins: true }),
             _ => Err(ErrorCode::InvalidTxnState),

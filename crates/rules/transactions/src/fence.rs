@@ -19,27 +19,30 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// Aborts an open transaction and fences its producer.
-    /// `ending` is the reason, which is passed on with the order to write the markers.
+    /// Aborts an open transaction and fences its producer. It does nothing for an unknown transactional id.
+    /// `ending` is the reason for the abort. It is passed on to the code that writes the transaction markers.
     pub(crate) fn fence(&mut self, transactional_id: &Str, ending: Ending) {
+        // `soft` is the coordinator's state that is only in memory. This is the cluster's `transaction.version`.
         let transaction_version = self.soft.options.transaction_version;
         let Some(open) = self.transaction(transactional_id) else { return };
         let Producer { id, epoch } = open.producer;
         let prepared = Transaction {
-            // The last epoch is reserved for this, so the bump is always possible.
+            // Producers never get the highest epoch: it is reserved for fencing, so the bump is always possible.
             producer: Producer { id, epoch: epoch.saturating_add(1) },
             state: TransactionState::PrepareAbort,
+            // No client has requested this abort, so the cluster's version stands in for the client's.
             client_version: transaction_version,
             ..open.clone()
         };
 
-        // `last_epochs` has the epoch with which the producer may still retry. Before version 2 it may not.
+        // `last_epochs` has the epoch with which the producer may still retry. Before version 2 it may not. `detached`
+        // copies the id, so that the map does not keep a request's buffer allocated.
         if transaction_version >= 2 {
             self.soft.last_epochs.insert(transactional_id.detached(), epoch);
         } else {
             self.soft.last_epochs.remove(transactional_id.as_str());
         }
-        // This writes the PrepareAbort record, and has the markers written.
+        // This writes the PrepareAbort record. The markers are written once that is committed.
         self.prepare(transactional_id, prepared, ending);
     }
 }

@@ -20,9 +20,11 @@ pub(crate) struct Held {
 }
 
 impl DecisionContext<'_> {
-    /// Lets a request wait until the transaction of this id is finished.
-    /// It fails with CONCURRENT_TRANSACTIONS instead if too many wait already, or if waiting is turned off.
+    /// Lets a request wait until the transaction of this id is finished. `ticket` identifies the request for its later
+    /// response. It fails with CONCURRENT_TRANSACTIONS instead if `max_held` requests of this id wait already, or if
+    /// waiting is turned off.
     pub(crate) fn hold(&mut self, ticket: Ticket, transactional_id: &Str, command: Command) {
+        // `soft` is the coordinator's in-memory state, which is not replicated.
         let options = &self.soft.options;
         // `detached` copies the id, so that the key does not keep the request's buffer alive.
         let held = self.soft.held.entry(transactional_id.detached()).or_default();
@@ -35,7 +37,7 @@ impl DecisionContext<'_> {
             return;
         }
 
-        // The requests of one id share the deadline of the first.
+        // The requests of one id share the deadline of the first. When that timer fires, `stop_holding` fails them.
         if held.is_empty() {
             let until = self.now.after_ms(options.hold_ms);
             self.soft.timers.schedule(Timer::Held(transactional_id.detached()), until);

@@ -53,6 +53,7 @@ impl DecisionContext<'_> {
                 self.answer(ticket, Answer::Producer(Ok(producer)));
             }
             Ok(Next::Fence) => {
+                // This starts the abort, with an epoch bump that fences the transaction's producer.
                 self.fence(&id, Ending::Fenced);
                 // `hold` parks the request, and decides it again once the abort is complete.
                 self.hold(ticket, &id, Command::InitProducerId(command));
@@ -66,6 +67,7 @@ impl DecisionContext<'_> {
         if command.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
+        // `soft` is the coordinator's in-memory state, and the maximum is `transaction.max.timeout.ms`.
         if command.timeout_ms <= 0 || command.timeout_ms > self.soft.options.max_timeout_ms {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
@@ -78,11 +80,13 @@ impl DecisionContext<'_> {
         }
         match known.state {
             // The current producer or a new one may abort the open transaction, but an older one may not.
+            // `is_expected` has not compared the epoch of the current id, and has let its predecessor pass.
             TransactionState::Ongoing if command.expected.is_some_and(|expected| expected != known.producer) => {
                 return Err(ErrorCode::ProducerFenced);
             }
             TransactionState::Ongoing => return Ok(Next::Fence),
-            // The transaction is prepared, and its markers are not all written yet.
+            // Idle means empty or complete. Here the commit or abort is prepared, and its markers are not all written
+            // yet.
             state if !state.is_idle() => return Ok(Next::Wait),
             _ => {}
         }
@@ -90,7 +94,8 @@ impl DecisionContext<'_> {
         let Some(producer) = self.next_epoch(command, known)? else {
             return Ok(Next::NeedsProducerId);
         };
-        // The client's transaction version is not known until it adds a partition or ends a transaction.
+        // The client's transaction version (`client_version`) is not known until it adds a partition or ends a
+        // transaction. `next_producer_id` is set only while a transaction ends whose producer id has no epochs left.
         Ok(Next::Write(Box::new(Transaction {
             producer,
             next_producer_id: NO_PRODUCER_ID,
@@ -162,7 +167,8 @@ impl DecisionContext<'_> {
     }
 }
 
-/// Whether this is the current producer, or its predecessor with exhausted epochs that has not received the new id.
+/// Whether `expected` has the current producer id, or is its predecessor with exhausted epochs that has not received
+/// the new id. The caller checks the epoch of the current id.
 fn is_expected(expected: Producer, known: &Transaction) -> bool {
     expected.id == known.producer.id || (expected.id == known.previous_producer_id && expected.epoch >= LAST_EPOCH)
 }

@@ -1,5 +1,5 @@
-//! ListTransactions (66), versions 0-2: the transactional ids of this partition, filtered by state, producer id and
-//! duration (version 1). The pattern of version 2 is matched by the driver.
+//! ListTransactions (66), versions 0-2: the transactional ids of one partition of `__transaction_state`, filtered by
+//! state, producer id and duration (version 1). The broker's request handler matches the pattern of version 2.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ pub struct ListTransactions {
     pub states: Option<BTreeSet<TransactionState>>,
     /// Only those of one of these producer ids; empty for all.
     pub producer_ids: BTreeSet<i64>,
-    /// Only those that have been open for longer, in milliseconds; `None` for all.
+    /// Only those whose latest transaction began longer ago, in milliseconds, even if it has ended; `None` for all. An
+    /// id that has not begun one has the start time -1, and so passes.
     pub longer_than_ms: Option<i64>,
 }
 
@@ -42,6 +43,8 @@ pub struct ListedTransaction {
 }
 
 impl DecisionContext<'_> {
+    /// Responds with the matching transactional ids. `ticket` identifies the request that gets the response, and
+    /// `durable` is the state that the partition's records describe.
     pub(crate) fn list(&mut self, ticket: Ticket, command: &ListTransactions) {
         let mut listed = Vec::new();
         for (id, transaction) in &self.durable.transactions {

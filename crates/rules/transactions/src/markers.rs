@@ -1,9 +1,9 @@
 //! Markers, which write a transaction's outcome to its partitions.
 //!
-//! The ledger orders them only after the Prepare record is committed, because a marker cannot be undone. The driver
-//! writes them to every partition, waits until they are durable, and reports that. The transaction is then complete,
-//! and the next one may begin. Writing markers twice after a restart is harmless, because no transaction can have begun
-//! in between.
+//! The state machine orders them only after the Prepare record is committed, because a marker cannot be undone. The
+//! driver, which does its I/O, writes them to every partition, waits until they are durable, and reports that. The
+//! transaction is then complete, and the next one may begin. Writing markers twice after a restart is harmless, because
+//! no transaction can have begun in between.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str};
@@ -20,7 +20,7 @@ pub enum Ending {
     Fenced,
     /// It was open for too long.
     TimedOut,
-    /// It had been decided before this coordinator started.
+    /// It had been decided before this coordinator started, or the driver has asked for the order again.
     Resumed,
 }
 
@@ -61,8 +61,8 @@ pub struct MarkersWritten {
 }
 
 impl DecisionContext<'_> {
-    /// Orders the markers of a transaction that is prepared.
-    /// The ledger is the coordinator's state machine, which does no I/O. It asks its driver to write them.
+    /// Asks the driver, which does the I/O, to write the markers of a transaction in the state PrepareCommit or
+    /// PrepareAbort. In any other state this does nothing. The state includes the records of the current decision.
     pub(crate) fn order_markers(&mut self, transactional_id: &Str, ending: Ending) {
         let Some(transaction) = self.transaction(transactional_id) else { return };
         if !transaction.state.is_prepared() {
@@ -70,6 +70,7 @@ impl DecisionContext<'_> {
         }
 
         let order = MarkerOrder {
+            // `detached` copies the id, so that the order does not keep a request's buffer allocated.
             transactional_id: transactional_id.detached(),
             producer: transaction.producer,
             committed: transaction.state == TransactionState::PrepareCommit,

@@ -7,7 +7,7 @@ pub struct TransactionOptions {
     /// `transaction.max.timeout.ms`: a producer that requests a longer timeout is rejected.
     pub max_timeout_ms: i32,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: a transaction is aborted at the first multiple of
-    /// this after its deadline. The default here is the deadline itself; a broker passes its setting.
+    /// this after its deadline. The default of 1 aborts it at the deadline itself; a broker passes its setting.
     pub abort_interval_ms: i64,
     /// `transactional.id.expiration.ms`: how long an unused transactional id is remembered.
     pub id_expiration_ms: i64,
@@ -37,6 +37,7 @@ impl Default for TransactionOptions {
             id_expiration_ms: 7 * 24 * 3_600_000,
             expiration_check_interval_ms: 3_600_000,
             transaction_version: 2,
+            // Kafka's default `max.message.bytes` is 1 MiB plus the 12 bytes of a batch's offset and length.
             max_record_bytes: 1_048_588,
             max_transactional_ids: 1_000_000,
             max_bytes: 1024 * 1024 * 1024,

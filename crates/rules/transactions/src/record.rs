@@ -68,13 +68,14 @@ impl TransactionRecord {
         TransactionRecord::Transaction { transactional_id: transactional_id.clone(), transaction, version }
     }
 
-    /// Reads a record.
+    /// Decodes a record of the log. A `value` of `None` is a tombstone. An unknown record type is no error, but an
+    /// unknown transaction state is.
     pub fn from_bytes(key: Bytes, value: Option<Bytes>) -> Result<TransactionRecord, CodecError> {
         let known = match TransactionRecordKey::from_bytes(key.clone()).map_err(RecordError::from)? {
             TransactionRecordKey::TransactionLog(known) => known,
             TransactionRecordKey::Unknown(_) => return Ok(TransactionRecord::Unknown { key, value }),
         };
-        // `detached` makes the copy of the name.
+        // `detached` copies the id, so that it does not keep the log's read buffer alive.
         let transactional_id = known.transactional_id.detached();
         let Some(bytes) = value else { return Ok(TransactionRecord::Removed { transactional_id }) };
 

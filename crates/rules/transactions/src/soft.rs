@@ -23,12 +23,15 @@ pub struct Soft {
     pub(crate) last_epochs: BTreeMap<Str, i16>,
     /// The approximate memory of this coordinator's transactions, as its part of the total of all coordinators.
     pub(crate) bytes: Share,
+    /// The recent rejections at a limit, shared with the code that reports them.
     pub(crate) rejections: Rejections,
     /// The id at which an unfinished search for expired ids continues.
     pub(crate) expiry_cursor: Str,
 }
 
 impl Soft {
+    /// Schedules the first search for expired transactional ids. The memory and the rejections are counted for this
+    /// coordinator alone until `with_total` and `with_rejections` share them.
     pub(crate) fn new(options: TransactionOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Expiration, now.after_ms(options.expiration_check_interval_ms));
@@ -57,7 +60,7 @@ impl Soft {
         self
     }
 
-    /// Applies the transaction topic's own limit.
+    /// Limits the size of a record to the largest batch that the transaction topic accepts.
     pub fn follow_topic(&mut self, max_batch_bytes: usize) {
         self.options.max_record_bytes = max_batch_bytes;
     }

@@ -137,14 +137,14 @@ impl Transaction {
         })
     }
 
-    /// The record's value in this version. Version 0 knows neither the other producer ids nor the client's version.
+    /// The value of its record in `__transaction_state`. `version` is that of the record's schema. Version 0 has
+    /// neither the previous and the next producer id nor the client's version.
     pub(crate) fn to_value(&self, version: i16) -> TransactionLogValue {
         let partitions = self.partitions.iter().map(|(topic, numbers)| TransactionPartition {
             topic: topic.clone(),
             partition_ids: numbers.iter().copied().collect(),
             ..TransactionPartition::default()
         });
-        // The partitions are null in the state `Empty`.
         let mut value = TransactionLogValue {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,

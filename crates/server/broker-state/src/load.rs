@@ -1,4 +1,5 @@
-//! Measures a broker's load: for `top`, the console, the planner and the balancer.
+//! Measures a broker's load: for `top`, the console, the planner of reassignments, and the balancer, which runs in the
+//! active controller and moves replicas to even out the load.
 
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ impl Node {
     pub fn delete_delay(&self) -> Duration {
         let image = self.cluster.image();
         let parse = |text: &str| text.trim().parse::<i64>().ok();
+        // These are the broker's dynamic configs. `layers` combines them with the static ones into the effective
+        // values.
         let live = LiveConfig::of(&image, self.settings.node_id());
         let of_broker = live.layers(&self.settings).value(key!("log.segment.delete.delay.ms"));
         let of_topic = |name| parse(image.config(&ConfigResource::topic(name), "file.delete.delay.ms")?);
@@ -40,21 +43,24 @@ impl Node {
         broker.partitions.for_each(|partition| partition.sample_traffic(now, window));
     }
 
-    /// The load, with the replicas for which `is_listed` holds. Their `topic` is still empty in that call.
+    /// This broker's disks, its totals over all replicas, and the replicas for which `is_listed` holds. That closure
+    /// gets the topic's name separately, because `topic` is copied only for a listed replica.
     pub fn load(&self, is_listed: &mut dyn FnMut(&str, &ReplicaLoad) -> bool) -> Load {
         let now = self.clock.monotonic();
         let window = self.traffic_window();
         let directories = self.disks().into_iter().flatten().collect();
+        // The balancer needs this delay, because a replica that it has moved away uses disk space for that long.
         let delete_delay_ms = Some(self.delete_delay().as_millis() as u64);
         let mut load = Load { directories, delete_delay_ms, ..Load::default() };
 
         for partition in self.all_partitions() {
-            // `recent` has the written and the served bytes per second, and `means` has the same over the window.
+            // `recent` has the bytes per second that were written, and that were served to consumers. `means` has the
+            // same two over the window.
             let measured = partition.measure_traffic(now, window);
             let is_leader = partition.is_leader();
             // A follower appends the same records as its leader, so only the leader counts them as written.
             let rates = [if is_leader { measured.recent[0] } else { 0.0 }, measured.recent[1]];
-            let [written, served] = measured.means;
+            let [written, served, served_in_rack] = measured.means;
             let number = partition.number();
             let bytes = partition.size_on_disk();
             let replica = ReplicaLoad {
@@ -70,6 +76,7 @@ impl Node {
             load.replica_count += 1;
             load.leader_count += usize::from(is_leader);
             load.bytes += bytes;
+            load.rack_reads += served_in_rack.rate();
             load.rates = [load.rates[0] + rates[0], load.rates[1] + rates[1]];
             if is_listed(partition.topic_name(), &replica) {
                 load.replicas.push(ReplicaLoad { topic: partition.topic_name().to_owned(), ..replica });
@@ -102,6 +109,7 @@ impl Node {
         // rejects the broker id -1, and so allocates nothing.
         let mut request = AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
         request.set_balancer_call(serde_json::to_vec(&call).map_err(|_| ErrorCode::InvalidRequest)?);
+        // `send` repeats the request after a response for which this holds.
         let is_not_controller =
             |response: &AllocateProducerIdsResponse| response.error_code == ErrorCode::NotController.code();
 

@@ -61,14 +61,14 @@ pub struct Node {
     pub cluster_id: Str,
     /// Identifies this process in its registrations.
     pub incarnation_id: Uuid,
-    /// The id of the metadata log's directory. It serves as a secret that survives restarts: only clients that may also
-    /// list all users can see it.
+    /// The id of the metadata log's directory. It also serves as a secret that survives restarts, for the decoy SCRAM
+    /// salts of unknown users: only clients that may also list all users can see it.
     pub directory_id: Uuid,
     pub settings: Arc<Settings>,
     pub clock: Clock,
     pub random: Random,
 
-    /// The memory accounts.
+    /// The memory accounts: parts of the memory budget, from which requests and buffers reserve bytes.
     pub memory: Memory,
     pub authorization: Authorization,
     /// The client quotas and their usage.
@@ -80,16 +80,21 @@ pub struct Node {
     pub listener_security: Arc<[Arc<ListenerSecurity>]>,
     pub loggers: Loggers,
     pub metrics: Metrics,
+    /// The problems that this process reports to its operator.
     pub conditions: Conditions,
     pub surveyed: Surveyed,
     pub activity: RecentActivity,
     pub cluster: MetadataCache,
+    /// This node's part in the metadata quorum.
     pub kraft: Kraft,
     pub controller: Arc<ControllerLink>,
+    /// The connections that brokers hold to this controller.
     pub liveness: Arc<Liveness>,
     pub detector: Arc<FailureDetector>,
+    /// What this node knows about its own problems, such as a hung disk, and about those of the other nodes.
     pub fitness: Arc<Fitness>,
     pub balancer: Arc<Balancer>,
+    /// The brokers to which this node has lost its connection.
     pub lost_brokers: LostBrokers,
     pub peers: Peers,
     pub directories: Arc<Directories>,
@@ -102,10 +107,12 @@ pub struct Node {
     pub failed: Arc<Watched<Option<String>>>,
 }
 
-/// The conditions that `survey` finds in the node's state.
+/// What the *survey*, a periodic inspection of the node's state, has found. A `Raiser` keeps *conditions* raised, which
+/// are the problems that the node reports to its operator.
 #[derive(Debug)]
 pub struct Surveyed {
     pub logs: Raiser,
+    /// The conditions about directories of records that the broker does not serve.
     pub strays: Raiser,
     pub missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
     /// What the handlers of requests have rejected at a limit.
@@ -119,6 +126,7 @@ pub struct Surveyed {
 /// An internal topic that could not be created.
 #[derive(Debug)]
 pub struct MissingTopic {
+    /// When a request last needed the topic, on the monotonic clock.
     pub needed_at: Duration,
     /// Holds its condition.
     pub raiser: Raiser,
@@ -143,7 +151,7 @@ pub struct Broker {
     pub partitions: Arc<Partitions>,
     pub fetchers: Arc<Fetchers>,
     pub isr: Arc<IsrManager>,
-    /// Absent without an object store.
+    /// The log of the diskless topics in the object store. Absent without a store.
     pub wal: Option<Arc<Wal>>,
     pub throttles: Arc<Throttles>,
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
@@ -152,15 +160,19 @@ pub struct Broker {
     pub max_fetch_pause: Duration,
     pub groups: Arc<GroupCoordinators>,
     pub transactions: Arc<TransactionCoordinators>,
+    /// Writes the transaction markers for this broker's transaction coordinators.
     pub markers: Arc<MarkerWriter>,
+    /// Reads and writes the state of share groups at the share coordinators.
     pub persister: Arc<Persister>,
     pub share_partitions: Arc<SharePartitions>,
     /// Sends requests to the transaction coordinators of other brokers to verify or add partitions.
     pub coordinators: BrokerClient,
     pub compaction: Arc<Compaction>,
+    /// Finds corrupt segments, and repairs them from the other replicas.
     pub scrubber: Arc<Scrubber>,
-    /// Absent without an object store.
+    /// The segments in tiered storage. Absent without an object store.
     pub remote: Option<Arc<Remote>>,
+    /// The moves of replicas between this broker's log directories.
     pub moves: Arc<Moves>,
     pub mirrors: Arc<Mirrors>,
     pub fetch_sessions: FetchSessions,
@@ -180,7 +192,7 @@ impl Node {
         self.broker.as_ref().expect("only a node with the broker role opens broker listeners")
     }
 
-    /// Whether the node may do what an operator would do about a condition.
+    /// Whether the node may itself apply the remedy for a condition, which an operator would otherwise apply.
     pub fn may_repair(&self) -> bool {
         self.is_on(key!("vltava.auto.repair.enable"))
     }
@@ -200,14 +212,16 @@ impl Node {
         self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()
     }
 
-    /// For each kind of state that has no memory account: its name in the metrics, its bytes, and the key that limits
-    /// them.
+    /// For each kind of long-lived state that has its own limit instead of a memory account: its name in the metrics,
+    /// its bytes, and the config key that limits them.
     pub fn memory_use(&self) -> [(&'static str, usize, &'static str); 6] {
-        // A controller-only node has no coordinators.
+        // A controller-only node has no coordinators. The transaction coordinators share the marker writer, which keeps
+        // the total of their memory as `remembered`.
         let (members, offsets, transactions) = self.broker.as_ref().map_or((0, 0, 0), |broker| {
             let groups = broker.groups.usage();
             (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
         });
+        // `entry_bytes` counts configs, quotas, ACLs, SCRAM credentials and delegation tokens.
         [
             ("metadata", self.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
             ("members", members, "vltava.group.memory.bytes"),
@@ -274,6 +288,7 @@ impl Node {
         };
         let published = self.cluster.image();
         let local = self.broker().partitions.topic(topic).and_then(|topic| topic.partition(partition));
+        // This is the image that the publisher is applying, or else the published one.
         let newest = self.cluster.newest_image();
 
         if newest.partition(topic, partition).is_none() {

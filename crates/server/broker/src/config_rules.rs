@@ -40,6 +40,7 @@ impl KeyTable {
     fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
         let mut with_sasl =
             self.settings.listeners().all.iter().filter(|listener| listener.security_protocol.has_sasl());
+        // `None` stands for no SASL mechanism: the key has at most the listener's prefix.
         let differs = |name: &str| {
             changed.listener_value(name, None, MECHANISMS) != self.settings.listener_value(name, None, MECHANISMS)
         };
@@ -55,7 +56,8 @@ impl KeyTable {
     /// Checks the rules between the keys of one resource. Each value is already valid by itself.
     fn check_together(&self, scope: Scope, configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         match scope {
-            // The node must be able to apply the keys together. Otherwise it would ignore some of them.
+            // The node must be able to apply the keys together. Otherwise it would ignore some of them. They are laid
+            // over this node's file as one layer, so the second layer is empty.
             Scope::Broker => match self.settings.overlaid(configs, &BTreeMap::new()) {
                 Ok(_) => Ok(()),
                 Err(errors) => errors.into_iter().next().map_or(Ok(()), Err),
@@ -81,6 +83,7 @@ fn scope_of(kind: ConfigResourceType) -> Option<Scope> {
     }
 }
 
+/// Converts the configs to the `String` map that the `config` crate takes.
 fn plain(configs: &Configs) -> BTreeMap<String, String> {
     configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
 }
@@ -156,8 +159,8 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
                 Err(ConfigError::Unknown { .. }) => {}
                 checked => checked.map_err(invalid_config)?,
             }
-            // `all_topics::KEY` is `vltava.backup.all.topics`. Like the balancer's keys, it cannot be set for one
-            // broker.
+            // `all_topics::KEY` is `vltava.backup.all.topics`. Like the balancer's keys except its rate, it cannot be
+            // set for one broker.
             let is_of_balancer =
                 name.starts_with("vltava.balancer.") && name.as_str() != "vltava.balancer.bytes.per.second";
             if (name.as_str() == all_topics::KEY || is_of_balancer) && !resource.name.is_empty() {
@@ -203,6 +206,7 @@ impl ConfigRules for KeyTable {
 
     /// Checks the step from the stored configs (`present`) to `configs`. What is invalid already and stays unchanged is
     /// no error, because an earlier version of Kafka may have stored it under other rules.
+    /// Each map has all of the resource's dynamic configs, not only the changed ones.
     fn check_change(&self, resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
         let scope = scope_of(resource.kind);
         if scope.is_none() && resource.kind != ConfigResourceType::CLIENT_METRICS {
@@ -216,6 +220,7 @@ impl ConfigRules for KeyTable {
         }
         check_history_policy(resource, present, configs)?;
         let valid = valid_part(resource, configs);
+        // A resource without a scope is a client metrics subscription, which has its own parser.
         let Some(scope) = scope else { return Subscription::parse(&resource.name, &valid).map(drop) };
 
         // Check the rules between keys. A conflict that the stored configs have too is tolerated: its key is dropped
@@ -235,6 +240,8 @@ impl ConfigRules for KeyTable {
             }
         }
 
+        // A change of the SASL mechanisms would have no effect before a restart. `overlaid` lays the new configs over
+        // this node's file, so that `check_mechanisms` can compare the effective values.
         if scope == Scope::Broker
             && changed().any(|(name, _)| name.ends_with(MECHANISMS))
             && let Ok(together) = self.settings.overlaid(&after, &BTreeMap::new())
@@ -308,6 +315,7 @@ impl ConfigRules for KeyTable {
 
     /// All configs that a topic with these overrides has, sorted by name, for the CreateTopics response.
     fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
+        // `LiveConfig` has the dynamic configs of this node and of all nodes, from which a topic inherits.
         let live = LiveConfig::of(image, self.settings.node_id());
         let layers = live.layers(&self.settings);
         // A value that only follows from another config is shown as a default.

@@ -28,8 +28,8 @@ use wire::fitness::Cause;
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The maximum number of connections, each of which may hold a page. A further one closes the oldest, so idle
-/// connections cannot lock out a scraper.
+/// The maximum number of connections of one listening socket, each of which may keep a response in memory. A further
+/// one closes the oldest, so idle connections cannot lock out a scraper.
 const CONNECTIONS: usize = 8;
 /// The size limit of a request's head.
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -48,7 +48,8 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// Fails until the other nodes have reached this one's advertised address once, and while it is not in sync.
+    /// Fails until the other nodes have reached this one's advertised address once, and while `in_sync::check` does not
+    /// count the node as available.
     async fn availability(&self, node: &Node) -> Result<(), String> {
         let unreached = node.detector.not_reached_by();
         if !self.was_reached.load(Ordering::Acquire) && !unreached.is_empty() {
@@ -70,6 +71,7 @@ impl Probes {
             return Ok(());
         }
         let node = self.node.get().ok_or("loading the logs")?;
+        // The report's `has_caught_up` means that this node has reached the high watermark of the metadata log once.
         let has_caught_up = node.kraft.reaches_controller() && node.kraft.status().report().has_caught_up;
         if !self.has_started.load(Ordering::Acquire) || !has_caught_up || !is_serving(node) {
             return Err("waiting for the controller quorum".to_owned());
@@ -149,6 +151,7 @@ async fn serve(mut listener: TcpListener, probes: Arc<Probes>) {
         .with_state(probes);
     let mut open: VecDeque<AbortOnDropHandle<_>> = VecDeque::new();
     loop {
+        // Unlike tokio's `accept`, that of axum's `Listener` retries after an error.
         let (stream, _) = Listener::accept(&mut listener).await;
         open.retain(|connection| !connection.is_finished());
         if open.len() == CONNECTIONS {
@@ -177,8 +180,8 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
 async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
     let not_serving = (StatusCode::SERVICE_UNAVAILABLE, "not serving\n".to_owned());
     let Some(node) = probes.node.get() else { return not_serving };
-    // In an outage of the store, the brokers still serve all other topics, and a load balancer must keep them.
-    // An outage means that no other broker is free of the problem.
+    // An outage of the object store means that this node's only problem is denied writes to it, and that no other
+    // broker is free of that problem. The brokers still serve all other topics, so a load balancer must keep them.
     let is_outage = !node.fitness.has_fit_peer()
         && node.fitness.problems().iter().all(|problem| problem.cause == Cause::DeniedStore);
     match health_problems(node) {
@@ -207,14 +210,15 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-/// 200 from the moment at which the next node of a rolling restart may stop. With `?in-sync`, only while that
-/// holds. It is a parameter and not a route, so that a probe also works with an image that does not know it.
+/// 200 from the moment at which the next node of a rolling restart may stop. With `?in-sync`, 200 only while that still
+/// holds. That is a parameter and not a route, so that a probe also works with a container image that does not know it.
 async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, String) {
+    // Only with `?in-sync` is `node` set, so that the plain probe ignores problems and availability.
     let node = probes.node.get().filter(|_| uri.query() == Some("in-sync"));
     let problem = node.and_then(|node| health_problems(node));
     let readiness = match (probes.readiness(), node) {
-        // A fault that all brokers share must not take all of them out of service.
-        // The reason stays empty, because the response shows the problem instead.
+        // The problem fails the probe only if another broker is free of it: a fault that all brokers share must not
+        // take all of them out of service. The reason stays empty, because the response shows the problem instead.
         (Ok(()), Some(node)) if problem.is_some() && node.fitness.has_fit_peer() => Err(String::new()),
         (Ok(()), Some(node)) => probes.availability(node).await,
         (readiness, _) => readiness,
@@ -225,8 +229,8 @@ async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, Stri
     }
 }
 
-/// False for a broker that starts, is fenced or has all its directories offline, and for a node that is only a
-/// controller while it cannot reach the active controller.
+/// False for a broker that starts, is fenced, is in controlled shutdown or has all its directories offline, and for a
+/// node that is only a controller while it cannot reach the active controller.
 fn is_serving(node: &Node) -> bool {
     match node.broker {
         Some(_) => {

@@ -7,7 +7,8 @@ use broker_state::node::Node;
 use config::key;
 use observe::Alias;
 
-/// The first rule that matches applies. A metric that matches none has the same name and labels in both namings.
+/// The first rule that matches applies, and adds a name whose labels are in lower case. `same_name` changes only the
+/// labels. A metric that matches no rule has the same name and labels in both namings.
 const CONFLUENT: &[Alias] = &[
     Alias::new(
         "kafka_server_socket_server_metrics_connections_software",

@@ -100,13 +100,16 @@ impl IsrManager {
             if self.cluster.image().brokers().len() > 1 && self.partitions.activity().lag.take() {
                 let now = self.clock.monotonic();
                 for partition in self.partitions.all().iter() {
+                    // The call changes nothing on a follower. On a leader, it submits a resulting proposal to
+                    // `send_changes`.
                     partition.update_isr_and_high_watermark(|leader| leader.check_lag(max_lag, now));
                 }
             }
         }
     }
 
-    /// A follower closed a fetch connection. Unless it fetches again within the grace period, it leaves the ISRs.
+    /// A follower closed a fetch connection. Unless it fetches on another one within the grace period, it leaves the
+    /// ISRs of the partitions that it fetched on this one.
     pub fn follower_closed(self: Arc<Self>, follower: NodeId, connection: u64, grace: Duration) {
         // A broker that is fenced or shutting down is removed from the ISRs by the controller.
         if !self.cluster.image().is_active(follower) {
@@ -167,6 +170,7 @@ impl IsrManager {
                 // The whole request failed. `passing` returns the pause, and raises the condition if the failures last.
                 Err(code) => tasks::sleep(retry.passing(CONTROLLER_FAILING.because(code).key("AlterPartition"))).await,
             }
+            // `send` has left only the changes that must be sent again.
             due.extend(changes.into_values().map(|(partition, _)| partition));
         }
     }
@@ -199,7 +203,8 @@ impl IsrManager {
         }
     }
 
-    /// Sends one request. The changes that must be sent again stay in `changes`. Returns whether all were accepted.
+    /// Sends one AlterPartition request. The changes that must be sent again stay in `changes`, and the accepted ones
+    /// are added to `unlogged`. Returns whether all were accepted, or the error if the whole request has failed.
     async fn send(&self, changes: &mut Changes, unlogged: &mut Unlogged) -> Result<bool, ErrorCode> {
         let command = Command::AlterPartition(self.command(changes));
         let result = self.controller.ask(command).await.and_then(|answer| match answer {
@@ -229,7 +234,8 @@ impl IsrManager {
                     ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                         partition.update_isr_and_high_watermark(|leader| leader.change_rejected(&change));
                     }
-                    // An earlier attempt may have been applied. The change stays pending until the metadata says.
+                    // An earlier attempt may have been applied, so the leader cannot drop the change, but a repetition
+                    // would fail again. It stays pending on the leader until new metadata arrives.
                     ErrorCode::FencedLeaderEpoch
                     | ErrorCode::InvalidUpdateVersion
                     | ErrorCode::NewLeaderElected
@@ -279,6 +285,8 @@ impl IsrManager {
                 broker_id,
                 broker_epoch: if broker_id == self.node { broker_epoch } else { epoch },
             });
+            // Every change reports a recovered leader. After an unclean election, that report is the leader's first
+            // change.
             let state = NewPartitionState {
                 partition,
                 leader_epoch: change.leader_epoch,

@@ -40,11 +40,11 @@ impl LiveConfig {
         &self.dynamic_default
     }
 
-    /// The settings with all valid dynamic configs applied.
+    /// The file's `settings` with all valid dynamic configs applied. This node's configs override those of all nodes.
     pub fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
         let mut remaining = self.clone();
-        // Apache Kafka may have accepted a reference to a config provider. Here its literal text would become the
-        // password.
+        // Apache Kafka may have accepted a reference to a config provider, such as `${file:PATH:KEY}`. It is not
+        // resolved in a dynamic config here, so its literal text would become the password.
         for layer in [&mut remaining.dynamic_default, &mut remaining.dynamic_broker] {
             let unresolved =
                 layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
@@ -53,7 +53,8 @@ impl LiveConfig {
             }
         }
 
-        // Each round drops the keys that have an error, until the rest is valid.
+        // Each round drops the keys that have an error, until the rest is valid. An error names only the key, so the
+        // key is dropped from both layers.
         loop {
             let errors = match settings.overlaid(&remaining.dynamic_default, &remaining.dynamic_broker) {
                 Ok(overlaid) => return Arc::new(overlaid),
@@ -67,7 +68,8 @@ impl LiveConfig {
                 has_dropped_key |= remaining.dynamic_broker.remove(error.key()).is_some();
             }
             if !has_dropped_key {
-                // A setting in the file conflicts with the dynamic configs.
+                // The errors name only keys of the file, which conflict with the dynamic configs. Another round would
+                // fail in the same way, so no dynamic config applies.
                 return settings.clone();
             }
         }
@@ -101,8 +103,8 @@ pub fn cluster_value(image: &ClusterImage, settings: &Settings, key: &str) -> Op
     image.config(&ConfigResource::cluster(), key).map(|value| value.to_string()).or_else(|| in_file(settings, key))
 }
 
-/// The same for a positive number. Apache Kafka's controller stores any text under a key that it does not know.
-/// So an invalid value falls back to the file, and then to 1, the smallest positive number.
+/// The same for a positive number. Apache Kafka's controller stores any text under a key that it does not know, so
+/// an invalid value falls back to the file, and then to 1.
 pub fn cluster_long(image: &ClusterImage, settings: &Settings, key: &str) -> i64 {
     let valid =
         cluster_value(image, settings, key).filter(|value| config::validate(config::Scope::Broker, key, value).is_ok());

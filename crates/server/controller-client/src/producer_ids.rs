@@ -35,13 +35,14 @@ impl ProducerIds {
     async fn take_next(&self, cluster: &MetadataCache) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.is_empty() {
+            // The controller gives a block only to the broker's current registration, which the epoch identifies.
             let broker_epoch = cluster.broker_epoch();
             let command = AllocateProducerIds { broker_id: self.node, broker_epoch };
             match self.controller.ask(Command::AllocateProducerIds(command)).await {
                 Ok(Answer::AllocateProducerIds(Ok(fresh))) => {
                     *block = fresh.first..fresh.first + i64::from(fresh.length)
                 }
-                // Clients retry after this error, but give up after most others.
+                // Any failure becomes this error, because clients retry after it, but give up after most others.
                 _ => return Err(ErrorCode::CoordinatorLoadInProgress),
             }
         }

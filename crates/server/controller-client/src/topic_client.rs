@@ -73,14 +73,17 @@ impl TopicClient {
             response.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code())
         };
         let name = new.name.clone();
+        // The closure recognizes the response of a controller that is not the active one.
         let code = match self.controller.send(&request, is_not_controller).await? {
             Routed::Response(response) => response.topics.first().map(|topic| ErrorCode::from_code(topic.error_code)),
             // This node is the active controller, so the command needs no request.
             Routed::Here => {
-                // The controller's state machine has no randomness of its own.
+                // The seed is for the topic id and the replica placement, because the controller's state machine has no
+                // randomness of its own.
                 let seed = u128::from_le_bytes(self.random.next_16());
                 let command = Command::CreateTopics(CreateTopics { topics: vec![new], validate_only: false, seed });
-                // `None` means that the command is not charged to the memory budget of client requests.
+                // `None` means that the command is not charged to the memory budget of client requests. `.0` drops the
+                // metadata offset that comes with the result.
                 match self.controller.ask_here(command, None).await?.0 {
                     Answer::CreateTopics(mut results) => {
                         results.pop().and_then(|result| result.result.err()).map(|refusal| refusal.code)
@@ -90,6 +93,7 @@ impl TopicClient {
             }
         };
 
+        // Both branches give `None` or NONE for success. A topic that exists already counts as created.
         code.filter(|code| *code != ErrorCode::TopicAlreadyExists).map_or(Ok(()), check)?;
         self.cluster.wait_for(|image| image.topic(&name).is_some()).await;
         Ok(())
@@ -132,7 +136,8 @@ impl TopicClient {
             }
         };
 
-        // A `Precedence` counts the fetches that a connection's append has woken. No connection is involved here.
+        // This writes the partition's queued batches to the log, including those of other producers. A `Precedence`
+        // counts the fetches that the write wakes, so that they run before a produce response. None is sent here.
         partition.write_queued(&Precedence::default());
         let appended = queued.written().map_err(|error| error.code())?;
         topic.counts().messages_in.add(appended.records as u64);
@@ -140,6 +145,7 @@ impl TopicClient {
 
         // `flush.messages` or `flush.ms` can require an fsync, whatever the size of the ISR is.
         let needs_disk = partition.log().needs_sync(from.now_ms);
+        // The term identifies this period of leadership, so that the wait fails if the broker loses it.
         let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
         check(partition.wait_for_isr_and_disk(records, tasks::now() + TIMEOUT).await).map(|()| appended.base_offset)
     }

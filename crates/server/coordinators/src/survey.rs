@@ -1,4 +1,5 @@
-//! Raises the conditions of a broker's coordinators and share partitions, and loads the unattended ones among those.
+//! Reports the problems of a broker's coordinators and share partitions, and loads the share partitions that have work
+//! but no consumer.
 //!
 //! Their state machines do no I/O, and many requests share their failures, so one task looks at all of them.
 
@@ -37,8 +38,8 @@ impl Survey<'_> {
         }
     }
 
-    /// The node's other periodic work wakes up at the same moments.
-    /// So the pause ends at a multiple of the interval, and an idle node wakes up less often.
+    /// Sleeps until the next multiple of the interval. The node's other periodic work wakes up at the same moments, so
+    /// an idle node wakes up less often.
     async fn pause(&self) {
         tasks::sleep(tasks::until_multiple(self.shares.parts.clock.now_ms(), INTERVAL)).await;
     }
@@ -51,13 +52,16 @@ impl Survey<'_> {
         }
     }
 
-    /// Collects the conditions, which are the problems that `vltava cluster health` shows.
+    /// Periodically collects and publishes the conditions, which are the problems that `vltava cluster health` shows.
     async fn raise_conditions(&self) -> Infallible {
+        // `parts` has the broker's components that the share partitions use.
         let parts = &self.shares.parts;
         let raiser = parts.client.conditions.raiser();
         loop {
             self.pause().await;
             let mut found = self.shares.conditions();
+            // The persister is the client that stores share state. Its `coordinators` are this broker's share
+            // coordinators.
             found.extend(parts.persister.conditions());
             found.extend(parts.persister.coordinators.conditions());
             found.extend(self.groups.conditions());

@@ -34,10 +34,11 @@ impl Pace {
         !stop.is_cancelled()
     }
 
-    /// Takes these bytes, and returns how long the earlier ones must still wait.
+    /// Takes these bytes, and returns how long the caller must wait: until the bytes taken earlier are paid for.
     pub fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
         let seconds = bytes as f64 / bytes_per_second.max(1.0);
-        // A cost that no `Duration` can hold is not charged. Without a limit the cost rounds to zero, so nothing waits.
+        // A cost that no `Duration` can hold is not charged. An unlimited rate is a huge number, at which the cost
+        // rounds to zero, so nothing waits.
         let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return Duration::ZERO };
         let mut paid = self.0.lock();
         let mut wait = paid.at.saturating_sub(now);

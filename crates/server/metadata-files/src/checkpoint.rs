@@ -14,7 +14,7 @@ use runtime::Disk;
 use storage::inspect::{BatchFile, Found};
 use types::{LeaderEpoch, TimestampMs};
 
-/// The size of the records in one batch.
+/// The size at which a data batch is closed. A larger record gets a batch of its own.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The file that formatting leaves for the first active controller.
 pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
@@ -47,7 +47,8 @@ impl MetadataSnapshot {
         self.encode_with(&mut self.records.iter().cloned(), epoch, metadata_version, now_ms)
     }
 
-    /// The same with these records in place of `records`, so that they need not be in memory together.
+    /// Like `encode`, but with the argument `records` in place of the field, so that they need not be in memory
+    /// together. `epoch` is the leader epoch of every batch, and `now_ms` the timestamp of every record.
     pub fn encode_with(
         &self,
         records: &mut dyn Iterator<Item = MetadataRecord>,
@@ -63,6 +64,7 @@ impl MetadataSnapshot {
 
         let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
         for record in records {
+            // Each record is written in the highest version that this `metadata.version` allows.
             let version = record.highest_version(metadata_version);
             let value = internal_records::metadata::encode(&record, version).map_err(|error| error.to_string())?;
             if builder.size() + value.len() > BATCH_BYTES && !builder.is_empty() {
@@ -70,6 +72,7 @@ impl MetadataSnapshot {
                 let full = std::mem::replace(&mut builder, BatchBuilder::new(offset).leader_epoch(epoch));
                 file.extend_from_slice(&full.build().map_err(|error| error.to_string())?);
             }
+            // A metadata record has no key and no headers.
             builder.append(now_ms, None, Some(&value), &[]);
         }
 
@@ -163,8 +166,7 @@ impl MetadataSnapshot {
         MetadataSnapshot::decode(&bytes.into()).map_err(invalid)
     }
 
-    /// Writes a file durably, in one step.
-    /// Returns its size in bytes.
+    /// Writes a file durably, in one step, and returns its size in bytes.
     pub fn write(
         &self,
         disk: &Disk,

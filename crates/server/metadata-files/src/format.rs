@@ -62,7 +62,7 @@ pub enum DirectoryUse {
     Voter,
 }
 
-/// Formatting is not possible; nothing was changed.
+/// Why formatting has failed. Directories that came before the failure may be formatted already.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// A directory cannot be formatted.
@@ -71,7 +71,7 @@ pub enum FormatError {
     /// The arguments are invalid or inconsistent.
     #[error("{0}")]
     Argument(String),
-    /// A file cannot be written.
+    /// The bootstrap records cannot be encoded.
     #[error("{0}")]
     Write(String),
 }
@@ -119,6 +119,10 @@ impl Format {
         // controllers has one for this node.
         let own_id = Uuid::from_random(runtime::random_bytes());
         let voters = self.voters(settings, own_id)?;
+        // This fails if `--initial-controllers` lacks this node, so it comes before the first directory is written.
+        // Otherwise a corrected command would be rejected with "already formatted".
+        let formats_voter = voters.is_some() && fresh.contains(&metadata_dir);
+        let listed_id = if formats_voter { self.initial_directory_id(settings)? } else { None };
 
         let mut directories = Vec::new();
         for path in fresh {
@@ -128,7 +132,7 @@ impl Format {
                 (true, Some(_)) => DirectoryUse::Voter,
             };
             let voter_id = match purpose {
-                DirectoryUse::Voter => Some(self.initial_directory_id(settings)?.unwrap_or(own_id)),
+                DirectoryUse::Voter => Some(listed_id.unwrap_or(own_id)),
                 DirectoryUse::Data | DirectoryUse::Metadata => None,
             };
             // Written first, so that a directory that counts as formatted has its bootstrap metadata after any power
@@ -136,6 +140,8 @@ impl Format {
             if purpose != DirectoryUse::Data {
                 write_bootstrap(disk, &path, &bootstrap, voters.as_ref(), clock.now_ms())?;
             }
+            // Both write `meta.properties`. A voter's directory must have the id from the voter set, and any other gets
+            // a random one.
             match voter_id {
                 Some(id) => LogDirectory::format_with_id(disk, &path, &self.cluster_id, settings.node_id(), id)?,
                 None => {
@@ -274,7 +280,8 @@ pub fn controller_endpoints(settings: &Settings) -> Endpoints {
     }))
 }
 
-/// The name under which other controllers reach this node's listener on `host`.
+/// The name under which other controllers reach this node's listener on `host`. It differs from `host` only if the
+/// listener binds all interfaces.
 pub fn controller_host(settings: &Settings, host: &str) -> String {
     settings.controller_host(host, runtime::host_name)
 }
@@ -379,6 +386,21 @@ mod tests {
 
         let error = format.run(&simulated.disk(), &settings, &Clock::manual(0)).err().unwrap().to_string();
         assert!(error.contains(BOOTSTRAP) && error.contains("free some space"), "{error}");
+    }
+
+    #[test]
+    fn nothing_is_formatted_if_the_initial_controllers_lack_this_node() {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.push(("log.dirs".to_owned(), "/a,/z".to_owned()));
+        pairs.push(("metadata.log.dir".to_owned(), "/z".to_owned()));
+        let (settings, _) = Settings::from_properties(&pairs).unwrap();
+        let initial_controllers = Some("77@localhost:9093:AAAAAAAAAAEAAAAAAAAAAQ".to_owned());
+        let format = Format { cluster_id: "c".to_owned(), initial_controllers, ..Format::default() };
+
+        let disk = SimulatedDisk::new(1).disk();
+        let error = format.run(&disk, &settings, &Clock::manual(0)).err().unwrap().to_string();
+        assert!(error.contains("does not include this node"), "{error}");
+        assert!(!disk.exists(Path::new("/a/meta.properties")));
     }
 
     #[test]

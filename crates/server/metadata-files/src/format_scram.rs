@@ -18,8 +18,9 @@ use metadata::image::ScramKey;
 use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS, Mechanism, ScramCredential};
 use types::Str;
 
-/// Parses an argument of `--add-scram`, and resolves its references. `lookup` reads the environment variables and the
-/// files. The error is a clause that the caller puts into its own message.
+/// Parses an argument of `--add-scram` into the metadata record of the credential, and resolves its references.
+/// `lookup` reads the environment variables and the files. The error is a clause that the caller puts into its own
+/// message.
 pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord, String> {
     let (name, rest) = argument.trim().split_once('=').ok_or("expected MECHANISM=[name=…,password=…]")?;
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
@@ -31,6 +32,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
         .and_then(|rest| rest.strip_suffix(']'))
         .ok_or("the part after = must be enclosed in [ ]")?;
     let mut parts: BTreeMap<&str, String> = BTreeMap::new();
+    // Quotes do not protect a comma, so a value with one must come from a reference or from `password-file`.
     for part in inner.split(',') {
         let (key, value) = part.split_once('=').ok_or("expected KEY=VALUE pairs, separated by commas")?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
@@ -61,6 +63,8 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
             let salt = salt.unwrap_or_else(|| runtime::random_bytes::<16>().to_vec());
             ScramCredential::of_password(hash, &password, &salt, iterations)
         }
+        // A salted password is SCRAM's hash of the password, which is valid only with the salt that it was computed
+        // from.
         (None, Some(salted), Some(salt)) => {
             ScramCredential::of_salted_password(hash, &decode("saltedpassword", &salted)?, &salt, iterations)
         }

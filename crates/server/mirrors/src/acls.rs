@@ -78,7 +78,7 @@ impl Fields {
 }
 
 /// The update that makes the copied ACLs equal to the source's, if they differ.
-/// `cluster_id` is the id of this cluster.
+/// `view` has the mirror's stored state and this cluster's metadata. `cluster_id` is the id of this cluster.
 pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Option<MirrorUpdate>> {
     if !source.settings.copies_acls {
         return Ok(None);
@@ -102,7 +102,8 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     }
 
     let present = present(view);
-    // The ACLs that the mirror has created or adopted, by their ids.
+    // The ACLs that the mirror has created or adopted. They are stored in the metadata as configuration entries whose
+    // keys are the ACL ids. An adopted one has the value `ADOPTED_ACL`.
     let own = view.image.configs_of(&acls_resource(&view.name)).cloned().unwrap_or_default();
     let is_own = |id: &Uuid| own.contains_key(id.to_string().as_str());
 
@@ -111,14 +112,15 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
         acl.resource_type == ResourceType::Topic.code()
             && !covered(&topics.switched, acl.pattern_type, &acl.resource_name).is_empty()
     };
-    // An adopted ACL stays while the source has it, also if its copy would now be narrowed or left out. That of a local
-    // principal always stays.
+    // An adopted ACL stays while the source has it, even if `patterns` narrows its copy or leaves it out. It always
+    // stays if its principal is in `local.principals`, whose ACLs may differ between the clusters.
     let at_source = fields_of(&response);
     let is_kept = |id: &Uuid, acl: &Fields| {
         own.get(id.to_string().as_str()).is_some_and(|origin| *origin == ADOPTED_ACL)
             && (at_source.contains(acl) || source.settings.local_principals.matches(&acl.principal))
     };
-    // The mirror gives up an ACL of its own if an operator has deleted it here, or if nothing above keeps it.
+    // The controller deletes each ACL in `removed_acl_ids` that still exists, and forgets that the mirror owns it.
+    // These are the ones that an operator has deleted here, and those that are not wanted, frozen or kept.
     let is_gone =
         |id: &Uuid| present.get(id).is_none_or(|acl| !wanted.contains(acl) && !is_frozen(acl) && !is_kept(id, acl));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
@@ -136,8 +138,9 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
         adopted.clear();
     }
 
-    // `MirroredTopic` serves only to decode the list of numbers, which is spread over several keys of the mirror's
-    // state. If the list has changed, its keys are rewritten, and `None` removes those that it does not need.
+    // `applied` has the fingerprints of the ACLs that were wanted in the last round. The list is spread over several
+    // keys of the mirror's state, in the encoding for lists of offsets, which `MirroredTopic` decodes. If the list has
+    // changed, its keys are rewritten, and `None` removes those that it does not need.
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
     let current: BTreeSet<i64> = wanted.iter().map(Fields::fingerprint).collect();
@@ -150,7 +153,8 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
         settings.extend(lists.iter().map(|(key, list)| setting(key, Some(list.as_str()))));
     }
 
-    // An ACL that has existed here and is missing now was deleted by an operator, so it is not created again.
+    // An ACL that was wanted in the last round was created then. If it is missing now, an operator has deleted it, so
+    // it is not created again.
     wanted.retain(|acl| !applied.contains(&acl.fingerprint()));
     for acl in present.values() {
         wanted.remove(acl);
@@ -208,8 +212,7 @@ pub(super) fn present(view: &View) -> BTreeMap<Uuid, Fields> {
     acls.collect()
 }
 
-/// Tells the operator which ACLs the mirror has not copied.
-/// The note for a switch to a cluster with an authorizer.
+/// The note that tells the operator which ACLs the mirror has not copied, at a switch to a cluster with an authorizer.
 pub(super) fn not_carried(view: &View) -> Str {
     let is_copied = view.stored.get("acls.sync").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     Str::from_static(match is_copied {
@@ -224,7 +227,7 @@ struct Topics {
     mirrored: Vec<Str>,
     /// All others, except the internal ones.
     own: Vec<Str>,
-    /// Those of them that this mirror has switched.
+    /// The topics that this mirror has switched, including those that were deleted here since.
     switched: Vec<Str>,
 }
 

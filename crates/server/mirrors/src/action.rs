@@ -1,4 +1,6 @@
 //! `Action`: what a request of `vltava mirrors` asks for. The request has its name as text.
+//!
+//! A *mirror* copies topics from another cluster, its source. A *switch* ends that, and makes the topics writable.
 
 use wire::MirrorRequest;
 
@@ -20,6 +22,7 @@ pub enum Action {
     Failover,
     /// A failover that can be undone with [`Action::Rejoin`].
     Rehearse,
+    /// Returns switched topics to their mirror, and truncates what was written to them since the switch.
     Rejoin,
     /// Accepts the losses that a mirror reports.
     Dismiss,

@@ -1,8 +1,9 @@
 //! The requests of `vltava mirrors`. Any broker handles them.
 //!
 //! A mirror copies the topics of another cluster, its source. A switch (`promote` or `failover`) ends the copying and
-//! makes the topics writable. A `View` is a snapshot of one mirror's stored state. The controller rejects an update
-//! with INVALID_UPDATE_VERSION if the mirror has changed since that snapshot.
+//! makes the topics writable. A `View` is a snapshot of one mirror's stored state, and has version 0 if the mirror does
+//! not exist. The controller rejects an update with INVALID_UPDATE_VERSION if the mirror has changed since that
+//! snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,6 +70,8 @@ impl Mirrors {
         let action = Action::of(request);
 
         match action {
+            // These two actions need no mirror. For `Origins`, `name` is the id of another cluster, and the response
+            // lists the topics that this cluster has taken over from it.
             Some(Action::Origins) => response.mirrors.push(self.origins(name)),
             Some(Action::Passwords) => response.mirrors.push(self.describe_passwords(request)),
             Some(Action::Describe) if name.is_empty() => {
@@ -78,6 +81,7 @@ impl Mirrors {
             }
             Some(Action::Create) => {
                 check_new(&view)?;
+                // This fails if a controller runs Apache Kafka, whose snapshots would lose the mirror.
                 Box::pin(self.check_controllers(&view)).await?;
                 return Box::pin(self.configure(view, request)).await;
             }
@@ -125,6 +129,7 @@ impl Mirrors {
         Ok(response)
     }
 
+    /// Describes a mirror with the state of its replicas, which `status` queries from the brokers.
     async fn describe(&self, name: &str) -> Mirror {
         let view = self.view(name);
         describe(&view, &self.status(&view).await)
@@ -141,7 +146,7 @@ impl Mirrors {
                 updates.push(topic.update(holes::dismissal()));
             }
             // A switched topic's lag counts the records that stayed behind at the source. Only a lag above the stored
-            // one raises the condition again. The empty mirror state has no effect on the lag.
+            // one raises the condition again. The `""` stands for the mirror's state, which does not affect the lag.
             if topic.stored.state() == TopicState::Stopped {
                 let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
                 updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
@@ -176,6 +181,7 @@ impl Mirrors {
     /// Includes the topics whose failure only their leaders know so far.
     async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
         let status = self.status(view).await;
+        // With `""` for the mirror's state, a topic shows its own state even while the mirror is paused.
         let failed =
             view.topics.values().filter(|topic| describe_topic(topic, "", &status).state == TopicState::Failed.name());
         let updates = failed.map(|topic| {
@@ -193,9 +199,9 @@ impl Mirrors {
         updates.chain(rewinding).collect()
     }
 
-    /// Creates, alters or resumes a mirror, after checking its settings and permissions at the source. The response
-    /// lists the topics that are added. Only a new mirror is rejected for the problems of single topics.
-    /// Such reasons are the response's `blockers`, and nothing is stored if there are any. `notes` are only warnings.
+    /// Handles `create`, `alter`, `resume` and `rejoin`: checks the settings and permissions at the source, and stores
+    /// the mirror. The response lists the topics that are added. Its `blockers` are problems for which nothing is
+    /// stored, and its `notes` are only warnings. The problems of single topics block only a new mirror and a rejoin.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
         let action = Action::of(request);
         let before = view.stored.clone();
@@ -203,6 +209,7 @@ impl Mirrors {
         // again.
         let rejoining =
             if action == Some(Action::Rejoin) { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
+        // `stored` has the mirror's settings as they will be after this request.
         let mut stored = merged(&view, request)?;
         let mut response = MirrorResponse::default();
 
@@ -221,19 +228,25 @@ impl Mirrors {
         if source.cluster_id == self.parts.cluster_id {
             return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
         }
+        // The plan has the updates that make the local topics follow the source's `topics`, and the problems that
+        // prevent one. It reads the source's configs only for the topics that it adds. Those of the others follow in
+        // the mirror's periodic synchronization.
         let all_configs = false;
         let mut plan = topics::plan(&mut source, &view, &topics, all_configs, || self.now_ms()).await?;
         let ends = source.end_offsets(&topics).await;
-        // Topics that already exist here join the mirror too. `truncated` has the number of offsets that each loses.
+        // Selected topics that already exist here join the mirror too, and are truncated to the records of the source.
+        // `truncated` has the number of offsets that each loses.
         let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request).await?;
         response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
 
-        // The groups are read to count them and to check the permissions. Their offsets are copied later.
+        // The groups are read to count them and to check the permissions. Their offsets are copied later, so an offset
+        // that an open transaction may still change is no problem here, unlike in the final read of a promotion.
         let is_final = false;
         let groups = source_groups::read(&mut source, &ends, is_final).await;
         let group_count = groups.count();
-        // A new mirror, which has version 0, flags each share group as lacking its start offsets until they are copied.
+        // A new mirror flags each share group as lacking its start offsets, so that a failover before they are copied
+        // names those groups.
         let flags = if view.version == 0 { super::group_state::initial_flags(&groups) } else { Vec::new() };
         response.notes.extend(groups.notes);
         if topics.is_empty() {
@@ -241,6 +254,7 @@ impl Mirrors {
         }
         response.notes.extend(settings::comment_warnings(&stored));
 
+        // The user is warned of each pattern in the settings that matches no topic or group.
         let mut unmatched = source.unmatched.clone();
         // After a problem the list of groups may be incomplete, so a correct pattern could seem to match nothing.
         if groups.problems.is_empty() {
@@ -252,10 +266,11 @@ impl Mirrors {
         let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|error| error.message);
         let mut leftover_topics = Vec::new();
         let mut revoked = Vec::new();
-        // In a failback, the source once took over from this cluster. Topics and permissions that exist only here have
-        // then usually been removed at the source since.
+        // In a failback, the source once took over from this cluster, whose old topics are truncated. Topics and
+        // permissions that exist only here have then usually been removed at the source since.
         if !truncated.is_empty() && Box::pin(failback::is_failback(&mut source, &view, &self.parts.cluster_id)).await? {
-            // A leftover topic does no harm before the switch, but a revoked principal could already read the copy.
+            // A leftover topic does no harm before the switch, so it gets a note. But a principal whose permission was
+            // revoked at the source could already read the copy, so that is a problem.
             leftover_topics = leftovers::topics(&source, &view, &topics);
             let names = leftover_topics.iter().chain(topics.keys()).cloned().collect();
             revoked = Box::pin(self.extra_permissions(&mut source, &view, names)).await?;
@@ -315,7 +330,8 @@ impl Mirrors {
         self.update(&mut view, update).await?;
         tracing::info!(mirror = %view.name, action = %request.action, dry_run = request.dry_run, "mirror configured");
 
-        // Each broker reports only once its metadata has the change, so this waits for all of them.
+        // The result is not needed. Each broker reports its status only once its metadata has the change, so this waits
+        // for that.
         self.status(&view).await;
         Ok(response)
     }
@@ -386,10 +402,11 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
 }
 
 /// Adds a problem to the plan for each topic that the mirror's principal may not read.
-/// A source that does not report authorized operations shows a missing permission at the first fetch.
+/// If the request fails, or the source does not report authorized operations, the first fetch shows the problem.
 async fn check_read_rights(source: &mut Source, topics: &SourceTopics, plan: &mut Plan) {
     let names: Vec<Str> = topics.keys().cloned().collect();
     let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(Some(&names)) };
+    // `any` is the source's broker that sent the last metadata.
     for topic in source.ask(&source.any.clone(), &request).await.unwrap_or_default().topics {
         // The value is negative if the source does not report the operations.
         if topic.topic_authorized_operations > 0 && topic.topic_authorized_operations & READ_BIT == 0 {

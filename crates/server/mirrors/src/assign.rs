@@ -17,7 +17,7 @@ use super::source::{Source, SourceTopics};
 use super::view::{ACTIVE, View};
 use super::{Mirrors, Running};
 
-/// A deposed source leader can keep responding without errors, so the metadata is also read without a reason.
+/// A deposed source leader can keep responding without errors, so the metadata is also read periodically.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -30,7 +30,9 @@ struct Started {
     _stop: DropGuard,
 }
 
-/// Keeps one mirror's fetchers in line with the metadata of this cluster and of the source.
+/// Keeps one mirror's fetchers in line with the metadata of this cluster and of the source, until the task is
+/// cancelled. A mirror is a read-only copy of another cluster's topics. `running` is its state on this broker, and
+/// `source` is a client of the other cluster.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     // A fetcher signals `trouble` when the source's metadata may have changed.
     let mut fetchers = BTreeMap::<Address, Started>::new();
@@ -41,6 +43,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     loop {
         // `changed` completes at the next change of this cluster's metadata. It is created first, so none is missed.
         let changed = mirrors.next_image();
+        // `view` is the mirror as this cluster's present metadata describes it.
         let led = led_partitions(&mirrors, &running, &mirrors.view(&running.name));
         if led.is_empty() {
             fetchers.clear();
@@ -49,7 +52,9 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             continue;
         }
 
+        // `assigned` is the `led` of the last refresh. The two also differ if a partition's leader epoch has changed.
         if led != assigned || tasks::now() >= refresh_at {
+            // `key.0` is the topic's name. `led` has a topic's partitions in a row, so `dedup` leaves each name once.
             let mut names: Vec<Str> = led.iter().map(|assigned| assigned.key.0.clone()).collect();
             names.dedup();
             match source.metadata(Some(&names)).await {
@@ -66,17 +71,21 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                             let fetcher =
                                 Fetcher::new(&mirrors, &running, source.fork(), address, &partitions, &trouble);
                             let ended = CancellationToken::new();
+                            // The task runs until it ends or `ended` is cancelled.
                             mirrors.spawn(&ended, Box::pin(fetcher.run(ended.clone())));
                             Started { partitions, _stop: ended.clone().drop_guard(), ended }
                         });
                     }
                 }
                 Err(error) => {
-                    // If the source's address leads to another cluster, the topics fail. Other errors are retried.
+                    // If the source's address leads to another cluster, the topics fail, and stay so until an operator
+                    // resumes them. Other errors are retried.
                     let stop = match error.code {
                         ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
                         _ => Stop::from(error),
                     };
+                    // `note_error` stores the error in the partition's progress. With this flag, the broker reports one
+                    // problem for the whole source, instead of one for each topic.
                     let is_source_down = true;
                     for assigned in led.iter() {
                         assigned.note_error(&stop, is_source_down);
@@ -102,7 +111,8 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     }
 }
 
-/// The partitions to fetch. Also drops the progress of those that have moved away or are no longer mirrored.
+/// The partitions to fetch. Also updates `running.progress`, which has the lag and the error of each partition that
+/// this broker leads. It drops the entries of those that have moved away or are no longer mirrored.
 fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assigned> {
     let logs = &mirrors.parts.logs;
     let mut all = running.progress.lock();
@@ -153,6 +163,7 @@ fn route(
                 routes.entry(leader).or_default().push(Assigned { source_epoch, ..assigned.clone() })
             }
             Err(stop) => {
+                // This is `note_error` for an error of this partition alone.
                 assigned.note(&stop);
                 trouble.notify_one();
             }

@@ -3,6 +3,8 @@
 //! So a mirror applies the source's retention limits only to records that the source has deleted, and releases records
 //! for compaction only after it has read the source's configs again. A failover, which makes the copy writable without
 //! the source, suspends both until the configs are confirmed.
+//!
+//! A `View` is a snapshot of the mirror's stored state, and a `Source` is the client for the source cluster.
 
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ const LIMIT_KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retent
 /// for the records that the source has deleted.
 /// `None` means that `options` is unchanged and applies to all records.
 pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptions) -> Option<Arc<LogOptions>> {
+    // A stopped topic is writable and has ordinary retention, unless a failover has suspended its cleanup.
     let stored = image
         .mirrored_topic(topic)
         .filter(|stored| stored.state() != TopicState::Stopped || stored.is_cleanup_suspended())?;
@@ -53,7 +56,8 @@ pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptio
     Some(complete)
 }
 
-/// The topics that have failed over with configs that the source has not confirmed. A rehearsal is never confirmed.
+/// The topics that have failed over with configs that the source has not confirmed. Those of a rehearsal, which is a
+/// trial failover, are left out, because their suspension must last until it ends.
 pub(super) fn suspended(view: &View) -> Vec<LocalTopic> {
     view.topics
         .values()
@@ -108,6 +112,7 @@ fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Conf
         return None;
     }
 
+    // An update of this topic that changes nothing yet.
     let mut update = topic.update(Vec::new());
     let own = view.image.configs_of(&ConfigResource::topic(&topic.image.name));
     // `merge` adds the configs that have changed at the source, except those that an operator has changed here.
@@ -128,11 +133,13 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     let mut rounds = Rounds::new(source.settings.sync_interval);
     let mut has_problem = false;
     loop {
+        // After a problem, the wait is a backoff that is shorter than the interval.
         rounds.wait(&mirrors, has_problem).await;
         // If the copy follows the source's log start offset, the fetcher has already deleted all that could expire.
         let expired = if source.settings.follows_log_start { Ok(()) } else { expire(&mirrors, &running.name) };
         let released = release(&mirrors, &running.name, &mut source).await;
         has_problem = expired.is_err() || released.is_err();
+        // `About::Source` reports a problem as a failure to reach the source. Retention does not contact the source.
         running.set_local_problem("retention", expired.err().map(|error| Problem::new(About::Other, error)));
         running.set_local_problem("compaction", released.err().map(|error| Problem::new(About::Source, error)));
     }
@@ -152,7 +159,8 @@ fn expire(mirrors: &Mirrors, name: &str) -> Result<()> {
     result
 }
 
-/// Releases this broker's copied records for compaction, when the source has shown the same configs after them.
+/// Lets compaction reach more of this broker's copied records in the mirror `name`, by raising each replica's
+/// `compactable_end`. That requires that the source still has the copied configs after those records were copied.
 async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<()> {
     // The offsets to release are chosen first, so that the configs are read after those records were copied.
     let mut waiting = Vec::new();
@@ -162,11 +170,14 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
         let due = replicas
             .filter(|replica| replica.log().options().compact && replica.compactable_end() < replica.high_watermark());
         for partition in due {
-            // The cleaner's run on a local log ends at a segment boundary, so releasing more would gain nothing. `None`
-            // means that the local cleaner has nothing to work on. After an error, nothing further is released.
+            // `released` is the offset up to which compaction is already allowed. The cleaner's run on a local log ends
+            // at a segment boundary, `first_uncleanable`, so releasing more would gain nothing. `None` means that the
+            // local cleaner has nothing to work on, and all committed records are then released. After an error,
+            // nothing further is released.
             let released = partition.compactable_end();
             let committed = partition.high_watermark();
-            let end = match tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms())) {
+            let end = match tasks::block_in_place(|| partition.log().cleanable_after(Some(released), mirrors.now_ms()))
+            {
                 Ok(Some(cleanable)) => cleanable.first_uncleanable,
                 Ok(None) => committed,
                 Err(_) => released,
@@ -186,6 +197,7 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
     // This request names no topic. It selects a responding broker of the source, from which the configs are read.
     source.metadata(Some(&[])).await?;
     let found = configs::read(source, &names).await?;
+    // If a topic's configs cannot be read or differ from the copied ones, its records wait for a later round.
     for (topic, end, partition) in waiting {
         let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
         let copied = |name: &str| topic.stored.copied_config(name);

@@ -1,4 +1,5 @@
-//! Reads the committed keys of one partition from the copy and from the source, for `compare`.
+//! Reads the committed keys of one partition from the copy and from the source, for `compare`. A mirror copies topics
+//! from another cluster, the source, and the copy is the partition in this cluster.
 //!
 //! A comparison can take hours. So a failed read is repeated at the same offset, also at a new source leader.
 //!
@@ -86,12 +87,14 @@ impl Reader {
     }
 }
 
-/// Returns the committed records from an offset on, and the offset after the complete batches.
+/// Returns the committed records with a key from the offset `from` on, and the offset after the last complete batch.
+/// `aborted` has the producer id and the first offset of each aborted transaction.
 fn decode(
     bytes: &[u8],
     mut aborted: Vec<(i64, Offset)>,
     from: Offset,
 ) -> Result<(VecDeque<Keyed>, Offset), BatchError> {
+    // `shared_sort_by_key` is a stable `sort_by_key` that generates less machine code.
     aborted.shared_sort_by_key(|(_, first_offset)| *first_offset);
     let mut aborted = aborted.into_iter().peekable();
     let mut aborting = BTreeSet::new();
@@ -99,12 +102,13 @@ fn decode(
     let mut records = VecDeque::new();
     let mut next = from;
 
+    // The size limit of a read can truncate the last batch. `stored` also accepts the record formats 0 and 1.
     for batch in Batches::stored(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
         let batch = batch?;
         batch.check_crc()?;
         next = batch.next_offset().max(next);
         let limit = DecompressionLimit::for_stored(batch.bytes().len());
-        // A message of format 0 or 1 is converted to a batch of format 2.
+        // A message of format 0 or 1 is converted to a batch of format 2. `upgraded` is `None` if it has that format.
         let upgraded = batch.upgraded(limit)?;
         let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
 
@@ -118,7 +122,8 @@ fn decode(
         if batch.is_control() {
             aborting.remove(&batch.producer_id());
         } else if batch.count() > 0 && !(is_transactional && aborting.contains(&batch.producer_id())) {
-            // The count is checked because compaction can leave a batch without records.
+            // The count is checked because compaction can leave a batch without records. `buffer.of` decompresses the
+            // records, up to `limit`, and `walk_keys` visits each.
             walk_keys(batch.header(), buffer.of(&batch, limit)?, |record, _| {
                 let offset = record.offset;
                 let has_value = record.has_value;
@@ -143,7 +148,10 @@ pub(super) struct Logs<'a> {
     mirrors: &'a Mirrors,
     running: &'a Running,
     source: &'a mut Source,
+    /// The mirrored partition in this cluster, with its progress.
+    /// Its `key` is the topic's name and the partition's number.
     copy: &'a Assigned,
+    /// The address and the leader epoch of the partition's leader at the source.
     leader: (Address, LeaderEpoch),
     source_start: Offset,
 }
@@ -186,8 +194,9 @@ impl<'a> Logs<'a> {
         Ok(self.peek(reader, end).await?.and_then(|_| reader.records.pop_front()))
     }
 
-    /// Waits until the copy has a successor of each record that the source has compacted so far, unless it has missed a
-    /// tombstone. Returns the copy's last stable offset.
+    /// Waits until the copy has caught up with the source. For each record that the source has compacted away so far,
+    /// the copy then has a later one with its key (a successor), unless it has missed a tombstone. Returns the copy's
+    /// last stable offset.
     pub(super) async fn catch_up(&mut self) -> Result<Offset, Stop> {
         let started = tasks::now();
         loop {
@@ -220,7 +229,8 @@ impl<'a> Logs<'a> {
             return Err(retry("the source still compacts records before they are copied"));
         }
 
-        // Unlike `last_stable_offset`, a read cannot see the new high watermark with an older last stable offset.
+        // This read returns no records, only offsets. Unlike `last_stable_offset`, it cannot see the new high watermark
+        // with an older last stable offset.
         let max_bytes = 0;
         let min_one_batch = false;
         let read = partition.log().read(partition.log_end(), max_bytes, min_one_batch, storage::Isolation::LastStable);
@@ -228,6 +238,7 @@ impl<'a> Logs<'a> {
         self.check_active()?;
         // The copy has caught up, so a transaction that is open only here has lost its marker at the source.
         if (source.log_start_offset..source.last_stable_offset).contains(&stable) {
+            // This error fails the topic, because the copy may keep values that the source has deleted or aborted.
             return Err(missed_tombstones(&format!("only the source has ended the transaction at offset {stable}")));
         }
         Ok(stable)
@@ -308,6 +319,7 @@ impl<'a> Logs<'a> {
             tasks::sleep(owed).await;
         }
 
+        // A response may use a quarter of a second of `bytes.per.second`.
         let max_bytes = max_bytes_by_rate(&self.source.settings).clamp(1, READ_BYTES.into());
         let fetched = self.fetch(reader.next, max_bytes as i32).await?;
         let aborted = fetched
@@ -347,9 +359,11 @@ impl<'a> Logs<'a> {
         // The connection is kept for the next request.
         self.source.release(&address, connection);
 
+        // The text names the ACL that the error message requests after an authorization failure.
         source::check(response.error_code, "Read on the topic")?;
         tasks::sleep(tasks::millis(response.throttle_time_ms)).await;
         let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        // A throttled response has no partitions.
         let fetched = fetched.ok_or_else(|| retry("the source has throttled the fetch"))?;
         source::check(fetched.error_code, "Read on the topic")?;
         // The delay is ignored here, because `read_source` waits before its next fetch.

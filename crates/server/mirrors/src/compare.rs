@@ -27,7 +27,7 @@ struct Suspect {
     /// The side that may have the value, which is at the offset `value`.
     side: Side,
     value: Offset,
-    /// On the other side.
+    /// The offset of the key's tombstone on the other side.
     tombstone: Offset,
 }
 
@@ -45,7 +45,7 @@ fn max_suspects(mirrors: &Mirrors) -> usize {
     if tasks::is_simulated() { 2 } else { bytes / mirrors.running.lock().len().max(1) / SUSPECT_BYTES }
 }
 
-/// Returns the offset before which the copy's gaps are harmless.
+/// Compares the copy with the source from their start. Returns the offset before which the copy's gaps are harmless.
 /// Fails with `Stop::Fail` if the copy has missed a tombstone or a marker.
 pub(super) async fn run(
     mirrors: &Mirrors,
@@ -64,6 +64,8 @@ pub(super) async fn run(
     let mut own = Reader::new(Side::Copy, 0);
     let mut other = Reader::new(Side::Source, 0);
     loop {
+        // `peek` returns a reader's next committed record with a key, if that is before `until`. `take` below removes
+        // that record from the reader if it has the given offset.
         let next = [comparison.logs.peek(&mut own, until).await?, comparison.logs.peek(&mut other, until).await?];
         let Some(record) = next.into_iter().flatten().min_by_key(|record| record.offset) else { break };
 
@@ -71,7 +73,7 @@ pub(super) async fn run(
         let key = record.key_hash;
         let suspects = &mut comparison.suspects;
         let deleted = |side| Suspect { side, value: NO_OFFSET, tombstone: offset };
-        // Which sides have a record at this offset: the copy, and the source.
+        // Which sides have a record at this offset: the copy, and the source. The value of the `match` is unused.
         match (own.take(offset), other.take(offset)) {
             // The source may have deleted or aborted this value.
             (true, false) if record.has_value => {
@@ -91,7 +93,8 @@ pub(super) async fn run(
             comparison.reduce_to(limit / 2, offset + 1).await?;
         }
     }
-    // All remaining suspects must be cleared.
+    // All remaining suspects must be cleared. The result is `end`, because the source has not compacted the offsets
+    // from `until` on, so no gap lies between the two.
     comparison.reduce_to(0, until).await.map(|()| end)
 }
 

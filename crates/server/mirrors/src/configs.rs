@@ -1,4 +1,4 @@
-//! Copies topic configs. A value that an operator has changed in this cluster is kept.
+//! Copies topic configs from a mirror's source cluster. A value that an operator has changed in this cluster is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use super::source::{self, Source};
 use super::view::{entry, removal};
 
 const TOPICS_AT_ONCE: usize = 200;
-/// The warnings that are kept of one plan.
+/// The maximum number of warnings that `Source` collects.
 const MAX_WARNINGS: usize = 20;
-/// The source of a value that is set for the topic, and of a built-in default.
+/// The `config_source` codes of DescribeConfigs for a value that is set for the topic, and for a built-in default.
 const SET_FOR_TOPIC: i8 = 1;
 const DEFAULT: i8 = 5;
 /// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps. Each
-/// has the value that keeps all, for a source whose value means nothing here.
+/// key comes with the value that keeps all records, which replaces a value that is missing or invalid here.
 const ALWAYS: &[(&str, &str)] = &[
     ("cleanup.policy", ""),
     ("retention.ms", "-1"),
@@ -39,7 +39,7 @@ const INHERITED: &[&str] = &[
 ];
 /// Copied wherever it comes from, because this cluster must accept every record that the source does.
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
-/// The starts of the keys that depend on a cluster's brokers and storage.
+/// The prefixes of the keys that are not copied, because their values depend on a cluster's brokers and storage.
 const NEVER: &[&str] = &[
     "min.insync.",
     "unclean.",
@@ -50,7 +50,7 @@ const NEVER: &[&str] = &[
     "diskless.",
     "vltava.",
 ];
-/// These are copied nevertheless, so that a topic's Iceberg table continues after the switch.
+/// These are copied nevertheless, so that a topic's Iceberg table continues once the topic is writable here.
 const TABLE_KEYS: &str = "vltava.table.";
 
 /// The configs to copy, by topic.
@@ -100,6 +100,7 @@ fn is_valid(name: &str, value: &str) -> bool {
 fn translate(described: &[describe_configs_response::Config], warn: &mut impl FnMut(String)) -> Configs {
     let mut configs = Configs::default();
     for config in described.iter().filter(|config| is_wanted(config)) {
+        // The source returns no value for a key that is unset or sensitive.
         let Some(value) = &config.value else { continue };
         if is_valid(&config.name, value) {
             configs.insert(config.name.detached(), value.detached());
@@ -108,7 +109,8 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
         }
     }
 
-    // These keys always get a value. Of an unsupported cleanup policy, the parts that Kafka knows are kept.
+    // These keys always get a value. Of an unsupported cleanup policy, the parts that Kafka knows are kept. If there
+    // are none, the policy is empty, which keeps all records.
     for (name, keep_all) in ALWAYS {
         let value = described.iter().find(|config| config.name == *name).and_then(|config| config.value.as_deref());
         let translated = match value {
@@ -127,7 +129,8 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
         configs.insert((*name).into(), translated.into());
     }
 
-    // This cluster would reject that combination, although each value is valid.
+    // This cluster would reject a maximum lag below the minimum, although each value is valid. A missing minimum is
+    // `None`, which is less than any `Some`.
     let lag = |name: &str| configs.get(name).and_then(|value| value.trim().parse::<i64>().ok());
     if lag("max.compaction.lag.ms").is_some_and(|max| lag("min.compaction.lag.ms") > Some(max)) {
         warn("the source's max.compaction.lag.ms is not copied, because it is below min.compaction.lag.ms".to_owned());
@@ -155,7 +158,8 @@ pub(super) fn config(name: &str, value: Option<&Str>) -> Config {
     Config { name: name.into(), value: value.cloned(), ..Config::default() }
 }
 
-/// Adds what has changed at the source. `before` is the topic's state and configs, unless it is new in the mirror.
+/// Adds the configs that have changed at the source to `update`. Its `entries` change the topic's stored mirror state,
+/// and its `configs` the topic itself. `before` has both as they are, and is `None` if the topic is new in the mirror.
 pub(super) fn merge(
     update: &mut Topic,
     settings: &MirrorSettings,
@@ -178,6 +182,7 @@ pub(super) fn merge(
         // value, because any other value is an operator's.
         let key = format!("{}{name}", key::COPIED_PREFIX);
         update.entries.push(new.map_or_else(|| removal(&key), |value| entry(&key, value)));
+        // `excluded_configs` has the patterns of the mirror's `topic.properties.exclude`.
         if before.is_none_or(|(_, local)| local.get(name) == old) && !settings.excluded_configs.matches(name) {
             update.configs.push(config(name, new));
         }

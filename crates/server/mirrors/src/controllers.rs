@@ -1,5 +1,6 @@
-//! Checks that no controller runs Apache Kafka. Its snapshots omit the state of mirrors, and other nodes can load them.
-//! The mirror would vanish, and its topics would become writable without the switch that removes the source's producer
+//! Checks that no controller runs Apache Kafka, for mirrors, which copy topics from another cluster. Such a
+//! controller's snapshots omit the state of mirrors, and other nodes can load them. The mirror would vanish, and its
+//! topics would become writable without the switch, the orderly end of mirroring that removes the source's producer
 //! ids.
 
 use std::time::Duration;
@@ -12,10 +13,12 @@ use super::{Mirrors, Result, invalid};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Mirrors {
-    /// Fails if another registered controller runs Apache Kafka.
+    /// Fails if another controller that is registered in the metadata of `view` runs Apache Kafka.
     /// A controller that does not respond passes, because the registration of a removed one stays.
     pub(super) async fn check_controllers(&self, view: &View) -> Result<()> {
         let logs = &self.parts.logs;
+        // Nodes reach the controllers over the first of `controller.listener.names`. A controller without that listener
+        // cannot be checked, and passes too.
         let listener = logs.settings.listeners().controller_names.first().map(ToString::to_string).unwrap_or_default();
         let others = view.image.controllers().iter().filter(|(id, _)| **id != logs.node);
         let addresses = others.filter_map(|(id, node)| {

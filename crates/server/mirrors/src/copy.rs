@@ -43,6 +43,7 @@ pub(super) enum Stop {
 
 impl From<Refusal> for Stop {
     fn from(error: Refusal) -> Stop {
+        // An error is lasting if only an operator can correct it.
         if watch::is_lasting(&error) { Stop::Blocked(error.message) } else { Stop::Retry(error.message) }
     }
 }
@@ -70,6 +71,7 @@ pub(super) fn check_identity(
             "the source does not have the topic: keep the copy with `vltava mirrors failover --topics`, or delete it";
         return Err(Stop::Retry(message.into()));
     };
+    // The text names the permission that the message asks for after an authorization error.
     source::check(topic.error_code, "Read on the topic")?;
     // The id is zero if the source has no topic ids.
     if !id.is_zero() && !topic.topic_id.is_zero() && topic.topic_id != id {
@@ -149,9 +151,11 @@ impl Progress {
         self.error.is_empty() && self.caught_up_ms >= Some(self.gaps.seen_ms)
     }
 
+    /// Advances `complete_ms` during a first copy. The log ended at `end` when the fetch was sent, at `sent_ms`.
+    ///
     /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It
-    /// cannot find every missed marker, so the time still counts from the fetch of the oldest open transaction.
-    /// `oldest_open` is the first offset of the oldest open transaction.
+    /// cannot find every missed marker, so the time still counts from the fetch of the oldest open transaction, whose
+    /// first offset is `oldest_open`.
     fn advance_first_copy(&mut self, oldest_open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
         let Some((offset, since_ms)) = self.first_copy else { return };
         // The time stays while a transaction from before the last step is still open.
@@ -205,6 +209,7 @@ pub(super) struct Assigned {
     pub(super) topic: Arc<Topic>,
     /// The leader epoch in this cluster.
     pub(super) epoch: LeaderEpoch,
+    /// The leader epoch at the source. `assign` sets it from the source's metadata.
     pub(super) source_epoch: LeaderEpoch,
     /// Copied batches must have lower leader epochs than this one.
     pub(super) first_local_epoch: LeaderEpoch,
@@ -336,8 +341,7 @@ impl Cursor {
         self.end == 0 || (log.latest_epoch().is_none() && log.size() == 0)
     }
 
-    /// The failure for a divergence at an unknown offset, which is recorded at the log start.
-    /// Without a diverging epoch, any record may differ.
+    /// The failure for a divergence at an unknown offset. Any record may differ, so it is recorded at the log start.
     fn diverged(&self, detail: String) -> Stop {
         self.diverged_at(self.assigned.partition.log_start(), detail)
     }
@@ -398,7 +402,8 @@ impl Cursor {
         let size = batches.records.len();
         // `restart_at` is set if the source's batches do not start at the copy's end.
         if let Some(start) = batches.restart_at {
-            // Only its first batch shows where the source's records begin.
+            // The source has records after `start`, but none is ready to append. Only their first batch shows where
+            // they begin, so the skip waits for it.
             if size == 0 && fetched.high_watermark > start && !self.is_new() {
                 return Ok(0);
             }
@@ -440,9 +445,11 @@ impl Cursor {
         Ok(())
     }
 
-    /// The batches that continue the copy, and the number of their records.
+    /// Returns the fetched batches that continue the copy, and the number of their records. It does not append them. It
+    /// fails if they show that the source has diverged, or that the copy may have missed tombstones.
     fn select(&mut self, round: &Round<'_>, records: Bytes) -> Result<(SourceBatches, u64), Stop> {
-        // `bytes` is the part of `records` to append, and `next` is the offset after it.
+        // `bytes` is the part of `records` to append. `start` is the offset at which it begins, and `next` the one
+        // after it.
         let is_new = self.is_new();
         let mut bytes = 0..0;
         let mut count = 0;
@@ -454,6 +461,7 @@ impl Cursor {
         for batch in Batches::stored(&records) {
             let (header, size) = match batch {
                 Ok(batch) => (*batch.header(), batch.bytes().len()),
+                // The fetch's size limit can truncate the last batch.
                 Err(BatchError::Incomplete { .. }) => break,
                 Err(error) => {
                     return Err(Stop::Retry(
@@ -483,8 +491,8 @@ impl Cursor {
                 start = header.base_offset();
             }
 
-            // Followers reject a batch from a higher leader epoch than the local one. The mirror's coordinator raises
-            // the local epoch when it sees the source's.
+            // Followers reject a batch from a higher leader epoch than the local one, which is at least
+            // `first_local_epoch`. The mirror's coordinator raises both when it sees the source's epoch.
             if header.leader_epoch() >= self.assigned.first_local_epoch {
                 if bytes.is_empty() {
                     return Err(Stop::Retry("waiting for a leader epoch above the source's".into()));
@@ -494,7 +502,7 @@ impl Cursor {
 
             // Compaction may have removed the batch that was to be compared.
             self.unverified = None;
-            // Compaction leaves gaps between batches, and inside them.
+            // Compaction leaves gaps between batches, and inside them: a batch then has fewer records than offsets.
             has_gap |= header.base_offset() > next || header.count() <= header.last_offset_delta();
             next = header.next_offset();
             newest_ms = Some(header.max_timestamp());
@@ -502,7 +510,8 @@ impl Cursor {
             count += header.count().max(0) as u64;
         }
 
-        // No missed tombstone matters if all earlier records are deleted.
+        // The copy also counts as new if it skips ahead and follows the source's log start offset. All its earlier
+        // records are then deleted, so no missed tombstone matters.
         self.note_first_copy(round, is_new || (start > self.end && round.settings.follows_log_start));
         let mut progress = self.assigned.progress.lock();
         // The copy is late if the source may already have removed tombstones that were written since it was complete.
@@ -511,7 +520,7 @@ impl Cursor {
             if is_late {
                 return Err(missed_tombstones("the copy was behind for longer than the source's delete.retention.ms"));
             }
-            // `admit` records the gap, and returns whether this leader has already stored its mark.
+            // `admit` notes the gap in memory, and returns whether this leader has already stored the partition's mark.
             if !progress.gaps.admit(self.assigned.epoch, next, round.sent_ms) {
                 // Nothing is appended until the gap has its mark.
                 self.needs_mark = true;
@@ -524,6 +533,8 @@ impl Cursor {
 
         progress.newest_ms = newest_ms.unwrap_or(progress.newest_ms);
         let restart_at = Some(start).filter(|start| *start != self.end);
+        // `from` and `to` are the log end offsets before and after the append. `restart_at` is set if the batches do
+        // not begin at `from`. With a `log_start` of 0, the append deletes no records.
         Ok((SourceBatches { records: records.slice(bytes), from: self.end, to: next, restart_at, log_start: 0 }, count))
     }
 
@@ -539,6 +550,7 @@ impl Cursor {
             // The comparison cannot check the values before the source's log start offset.
             progress.lock().first_copy = None;
         } else if tombstone_ms.is_some() && progress.lock().first_copy.is_some() {
+            // After an error, `complete_ms` stays as it is until the next response.
             let Ok(producers) = partition.log().active_producers() else { return };
             let oldest_open = producers.iter().filter_map(|producer| producer.transaction_start).min();
             progress.lock().advance_first_copy(oldest_open, self.end, round.sent_ms);
@@ -570,8 +582,8 @@ impl Cursor {
         Ok(())
     }
 
-    /// Applies the source's last offsets to the progress and to the log start offset, also without a new response.
-    /// The source's last offsets still hold: a fetch session leaves out the partitions that have not changed.
+    /// Applies the source's last offsets to the progress and to the log start offset. They also hold without a new
+    /// response, because a fetch session leaves out only the partitions that have not changed.
     pub(super) fn confirm(&mut self, round: &Round<'_>) {
         let Some((log_start, source_end)) = self.confirmed else { return };
         self.assigned.progress.lock().observe(source_end, self.end, round.sent_ms);

@@ -21,7 +21,7 @@ use super::sync::same_topics;
 use super::view::{View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
 
-/// The fingerprints of one topic.
+/// The maximum number of fingerprints of one topic.
 const MAX_GROUPS: usize = 10_000;
 /// A fingerprint's low bits are a hash of the partitions, and the others a hash of the group id.
 const PARTITION_BITS: i64 = 0xffff;
@@ -69,7 +69,9 @@ pub fn mirror_of_group(image: &ClusterImage, id: &str, topic: Option<&str>) -> O
 
 impl Mirrors {
     /// Deletes the offsets whose fingerprints have disappeared, and stores the current fingerprints.
-    /// Runs before the offsets in `found` are committed, and adds its problems there. `copied` has their partitions.
+    /// `found` has the groups and offsets that were just read at the source. This runs before they are committed here,
+    /// and adds its problems to `found`. `view` has the mirror's stored state, and `copied` has an entry for each
+    /// partition that the mirror copies.
     pub(super) async fn follow_deleted_groups(
         &self,
         source: &mut Source,
@@ -81,10 +83,14 @@ impl Mirrors {
         let mut changed = Vec::new();
         // `missing` has the topics in which a fingerprint has disappeared, by the hash of the group id.
         let mut missing: BTreeMap<i64, BTreeSet<Str>> = BTreeMap::new();
+        // The groups of a topic that has been switched are this cluster's own, so only topics that are still copied
+        // count.
         for topic in view.topics_in(TopicState::Mirroring) {
+            // `offsets` decodes any stored list of numbers, here the topic's fingerprints.
             let stored = BTreeSet::from_iter(topic.stored.offsets(key::GROUPS));
             let mut current = by_topic.remove(&topic.image.name).unwrap_or_default();
-            // The groups of a partition that is not copied were not read, so their absence means nothing.
+            // `keys` are the topic's partitions. The groups of one that is not copied were not read, so their absence
+            // means nothing.
             if !topic.keys().iter().all(|key| copied.contains_key(key)) {
                 current.extend(&stored);
             }
@@ -122,6 +128,7 @@ impl Mirrors {
             }
         }
 
+        // This stores the fingerprints in the topics' state.
         if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
     }
 
@@ -161,11 +168,13 @@ impl Mirrors {
             let read = Box::pin(read).await;
             let (group, described) = read.map_err(|error| unavailable(format!("group {id}: {}", error.message)))?;
 
-            // The offsets of a deleted or hidden topic disappear too, but its copy must keep them.
+            // The offsets of a deleted or hidden topic disappear too, but its copy must keep them. `same_topics` keeps
+            // the source's topics of which this mirror has a copy.
             if same_topics(view, &described).len() < topics.len() {
                 return Err(unavailable(format!("group {id}: the source no longer shows one of its topics")));
             }
-            // With these tasks, the group's coordinator commits nothing. It deletes the offsets that `group` lacks.
+            // For `DELETE` and `DELETE_SHARES`, the group's coordinator commits nothing. It deletes the copied offsets
+            // that `group` lacks.
             if let Some(problem) = self.copy_offsets(view, kind, &topics, vec![group]).await?.problems.pop() {
                 return Err(unavailable(problem));
             }

@@ -1,4 +1,5 @@
-//! The state and the lag of a mirror's topics, from the metadata and the brokers' reports.
+//! The state and the lag of a mirror's topics, from the metadata and the brokers' reports. A mirror copies topics from
+//! another cluster, the source, to this one.
 
 use metadata::image::mirror::{TopicState, key};
 use types::{NO_OFFSET, Offset, Str};
@@ -10,11 +11,14 @@ use super::{Key, cleanup, holes, settings};
 
 /// Describes a mirror for `vltava mirrors describe`. `status` has the merged reports of the brokers.
 pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
+    // The mirror stores its state under config keys too. Those are not shown as settings.
     let shown = settings::without_state(&view.stored).into_iter();
     // The time since the group offsets were copied is -1 if that has not happened yet.
     let (sync_age_ms, group_count) = status.synced.unwrap_or((-1, 0));
+    // `errors` are from brokers that have not reported, and `problems` are those that the others have reported.
     let problems = status.errors.iter().map(|error| &error.message).chain(&status.problems);
-    // `settings::shown` masks the secrets.
+    // `settings::shown` masks the secrets. `suspension_warning` reports the topics whose cleanup is suspended, because
+    // they have failed over with configs that the source has not confirmed.
     let mut mirror = Mirror {
         name: view.name.clone(),
         state: view.state().into(),
@@ -49,6 +53,8 @@ pub(super) fn divergence(topic: &LocalTopic, status: &Gathered) -> Vec<Offset> {
 /// Describes one topic. `mirror_state` matters only if it is `paused`, so an empty one shows the topic's own state. An
 /// offset or a lag that is not known is -1.
 pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Gathered) -> Topic {
+    // `stored` is the topic's mirror state in the metadata. A key is the topic's name and a partition's number.
+    // `leaders` has the report of each partition's leader in this cluster, if there is one.
     let stored = &topic.stored;
     let keys = topic.keys();
     let leaders: Vec<_> = keys.iter().map(|key| status.leaders.get(key)).collect();
@@ -59,7 +65,8 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         [key::COMMON_ENDS, key::SOURCE_ENDS, key::ABORTED].map(|key| stored.offsets(key));
     let at = |values: &[Offset], index: usize| values.get(index).copied().unwrap_or(NO_OFFSET);
 
-    // Partitions that were added after the switch were never mirrored.
+    // Partitions that were added after the switch were never mirrored. The source's end offset is the highest that a
+    // broker has reported or that the switch has stored.
     let partitions =
         keys.iter().enumerate().take(if is_stopped { common_ends.len() } else { keys.len() }).map(|(index, key)| {
             Partition {
@@ -119,8 +126,9 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
             .iter()
             .try_fold(0, |sum: i64, partition| Some(sum.saturating_add(lag(partition)?)))
             .unwrap_or(-1),
-        // Any other topic shows the lag that was stored at its switch.
+        // A topic that is not mirroring shows the lag that was stored at its switch, or -1 before the switch.
         lag_ms: lag_ms.filter(|_| stored.state() == TopicState::Mirroring).unwrap_or(stored.number(key::LAG_MS)),
+        // For a stopped topic, `COMPLETE_MS` is the time of the switch.
         stopped_at_ms: if is_stopped { stored.number(key::COMPLETE_MS) } else { -1 },
         partitions,
         ..Topic::default()

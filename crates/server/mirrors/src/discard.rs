@@ -30,12 +30,15 @@ impl Mirrors {
         if topics.is_empty() {
             return Ok(());
         }
+        // This fails unless the coordinator of every group has done the task, so the key stays until then.
         self.gather_from_coordinators(view, &task(view, DISCARD, names_of(&topics))).await?;
         self.update(view, of_topics(topics.iter().map(|topic| topic.update(vec![removal(REHEARSAL_MS)])).collect()))
             .await
     }
 
-    /// Does the task for the groups whose coordinator is on this broker.
+    /// Does the task `DISCARD` for the groups whose coordinator is on this broker. It deletes the offsets that were
+    /// committed in the task's topics since their rehearsal began, and undoes the progress of share groups there.
+    /// An `unavailable` error is retriable.
     pub(super) async fn discard_local(&self, task: &MirrorTask) -> Result<()> {
         // The task is rejected if the mirror has changed since it was sent.
         self.check_current(task)?;
@@ -44,11 +47,13 @@ impl Mirrors {
             return Err(loading());
         }
 
+        // These are the mirror's topics, each with the keys that the mirror has `stored` for it.
         let mut topics = self.view(&task.mirror).topics;
         topics.retain(|name, _| task.topics.contains(name));
         for id in self.group_ids() {
-            // The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`). It is
-            // not called if the coordinator has moved or is loading, and `found` then stays `None`.
+            // The number of partitions of `__consumer_offsets` locates the group's coordinator. The callback gets that
+            // coordinator's replicated state (`ledger`) and its in-memory state (`soft`). It is not called if the
+            // coordinator has moved or is loading, and `found` then stays `None`.
             let mut found = None;
             self.parts.groups.read(&id, self.offsets_partitions(), &mut |ledger, soft| {
                 let rehearsed = ledger.committed_offsets(soft, &id).filter(|(topic, _, own)| {
@@ -66,6 +71,8 @@ impl Mirrors {
                 return Err(unavailable(still_running(&id)));
             }
 
+            // `begin_delete` submits the deletion of these offsets. `finish_commits` waits for it, and returns the
+            // failures.
             let mut pending = Pending::new();
             self.begin_delete(&id, &keys, &mut pending);
             if let Some(problem) = finish_commits(pending).await.pop() {

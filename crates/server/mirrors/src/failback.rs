@@ -2,9 +2,12 @@
 //! source has recorded where its copy ended. The records after that offset are truncated here, if the request allows
 //! it.
 //!
-//! The second case is a failback: the source is a former standby, which has taken over the topics with a switch. Its
-//! description of such a topic is the topic's origin. In a rejoin, this cluster has switched the topic, and copies it
-//! again from the same source.
+//! A *switch* ends the copying of a topic and makes it writable, after which the mirror calls it *stopped*. It also
+//! writes markers that abort the transactions that are open in the copy.
+//!
+//! The second case above is a *failback*: the source is a former standby, which has taken over the topics with a
+//! switch. Its description of such a topic is the topic's *origin*. In a *rejoin*, this cluster has switched the topic,
+//! and copies it again from the same source.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +53,7 @@ async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Descr
     // Vltava's own API DescribeActivity carries the request. A source without it is not Vltava, and has no origins.
     let mut request = DescribeActivityRequest::default();
     request.set_mirror_request(&origins);
+    // `source.any` is the broker that sent the last metadata.
     match source.ask(&source.any.clone(), &request).await {
         Ok(response) => {
             let mirrors = response.mirror_response().unwrap_or_default().mirrors;
@@ -75,7 +79,10 @@ impl Mirrors {
     }
 
     /// Turns the plan's conflicts into updates or problems. Returns the number of offsets to truncate, by topic.
-    /// A conflict is a selected topic that already exists here outside any mirror.
+    ///
+    /// `plan` collects the metadata updates for the operator's `request`, and the problems and notes to report. A
+    /// conflict is a selected topic that already exists here outside any mirror. `view` is the mirror in this cluster's
+    /// metadata. `topics` and `source_ends` are the source's topics and their end offsets.
     pub(super) async fn adopt(
         &self,
         source: &mut Source,
@@ -89,10 +96,12 @@ impl Mirrors {
         // A routine `alter` or `resume` must not undo a switch.
         let may_rejoin = truncates || matches!(Action::of(request), Some(Action::Create | Action::Rejoin));
         let names = plan.conflicts.iter().map(|conflict| conflict.name.clone()).collect();
-        // This also shows that every broker supports mirrors.
+        // The brokers report the offsets of these topics. `complete` fails unless all have responded, so it also shows
+        // that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
         let origins =
             if plan.conflicts.is_empty() { Vec::new() } else { read_origins(source, &self.parts.cluster_id).await? };
+        // These are the source's log start offsets.
         let starts =
             if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
 
@@ -105,10 +114,13 @@ impl Mirrors {
             // `former` is set for a rejoin. If both clusters have recorded a switch, the later one counts.
             let former = FormerCopy::find(view, &update.name, (source, topics), &status, &starts)
                 .filter(|former| may_rejoin && origin.is_none_or(|origin| former.is_later_than(origin)));
+            // A stopped topic is described from its stored state alone, so the mirror's state and the reports are
+            // empty.
             let own_origin = former.as_ref().map(|former| describe_topic(&former.topic, "", &Gathered::default()));
             let origin = own_origin.as_ref().or(origin);
 
-            // The source must have all records up to the common end. An end offset that is unknown compares as lower.
+            // The common end is where that copy ended, and the source must have all records up to it. An end offset
+            // that is unknown compares as lower.
             let mut copied = origin.iter().flat_map(|origin| &origin.partitions);
             if copied.any(|partition| {
                 source_ends.get(&(update.name.clone(), partition.partition_index)) < Some(&partition.end_offset)
@@ -121,18 +133,20 @@ impl Mirrors {
             }
 
             let name = update.name.clone();
+            // With `log.start.follow`, the mirror deletes the records here that the source has deleted.
             let follows = source.settings.follows_log_start;
             // In a rejoin, the result counts the records written since the switch, without the switch's own markers.
             if let Some(former) = &former {
                 match self.rewind(view, &mut update, origin, Some(former), &status, truncates) {
                     Ok(_) => {
-                        // The value may have the prefix `AFTER_DOWNLOAD`.
+                        // `rewind` has set the entry `REMOVES` to `all` if the replicas must remove their whole logs.
+                        // For a tiered topic, that value has a prefix.
                         let removes = update.entries.iter().find(|entry| entry.name == key::REMOVES);
                         if removes.and_then(|entry| entry.value.as_ref()).is_some_and(|value| value.ends_with("all")) {
                             let cause = "compaction or a deletion here has removed copied records";
                             plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
                         }
-                        // The topic keeps what its earlier copy has recorded, and the configs that were changed here.
+                        // This keeps the earlier copy's state, such as its gaps, and the configs changed here.
                         former.carry_over(view, &mut update, |name| source.settings.excluded_configs.matches(name));
                         truncated.insert(name, former.written);
                         plan.updates.push(update);
@@ -152,6 +166,8 @@ impl Mirrors {
             let only_here: i64 = only_here.sum();
 
             // What remains is a failback, or a topic without an origin, which may join only if it is empty.
+            // `check_history` rejects a failback in which the source's retention would delete records that are kept
+            // here.
             let checked =
                 origin.map_or(Ok(()), |_| check_history(&self.options_of(view, &name), &update, follows, only_here));
             match checked.and_then(|()| self.rewind(view, &mut update, origin, None, &status, truncates)) {
@@ -186,6 +202,7 @@ impl Mirrors {
     }
 
     /// Adds to `update` where each partition is truncated. Returns the number of offsets that the source lacks.
+    /// `origin` describes the earlier copy between the two topics, if there was one, and `former` is set for a rejoin.
     /// `truncates` is the operator's `--truncate`. The error is a problem for the operator.
     fn rewind(
         &self,
@@ -224,8 +241,8 @@ impl Mirrors {
         }
 
         let options = self.options_of(view, &update.name);
-        // `lacks_conditions` shows that a broker runs an earlier version.
-        // It would upload the mirrored batches to the write-ahead log in the object store.
+        // `lacks_conditions` shows that a broker runs an earlier version, which would upload the mirrored batches to
+        // the write-ahead log in the object store.
         if status.lacks_conditions
             && controller_client::live_config::is_enabled(&view.image, &update.name, "diskless.enable")
         {
@@ -236,9 +253,10 @@ impl Mirrors {
         let removes = match excess {
             0 => "nothing",
             _ if origin.is_none() => return Err(conflict(view, &update.name, "it exists here with other records")),
-            // Removing only the markers of a switch needs no consent.
+            // Removing only the markers of a switch does not need `--truncate`.
             _ if !truncates && former.is_none_or(|former| former.written > 0) => {
                 let count = former.map_or(excess, |former| former.written);
+                // A rehearsal is a switch for a test, whose writes need not be saved.
                 let is_rehearsal = former.is_some_and(|former| rejoin::is_rehearsal(&former.topic.stored));
                 let effect = if is_rehearsal { "discards" } else { "saves and removes" };
                 return Err(format!("it has {count} records that the source lacks: --truncate {effect} them"));
@@ -257,7 +275,8 @@ impl Mirrors {
         update
             .entries
             .splice(0..0, offset_entries(key::COMMON_ENDS, &ends).into_iter().chain([entry(key::REMOVES, removes)]));
-        // The two topics were equal up to the switch, so no tombstone from before it can be missing.
+        // `COMPLETE_MS` is the time up to which the copy has missed no tombstone. The two topics were equal up to the
+        // switch, so that is its time.
         update.entries.extend(origin.map(|origin| entry(key::COMPLETE_MS, origin.stopped_at_ms)));
         Ok(excess)
     }

@@ -2,6 +2,8 @@
 //!
 //! Each partition has a `Cursor`, which checks and appends its batches. A gap is a range of offsets that the source
 //! compacted before it was copied. The batches after one wait until a mark in the metadata log records it.
+//!
+//! `assign` is the task that gives the partitions to the fetchers. A partition's `key` is its topic name and number.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -90,7 +92,7 @@ impl Fetcher {
         }
     }
 
-    /// Fetches until the connection fails. `assign` then starts a new fetcher with fresh metadata.
+    /// Fetches until an error that concerns all partitions. `assign` then starts a new fetcher with fresh metadata.
     pub(super) async fn run(mut self, ended: CancellationToken) {
         let Err(error) = self.keep_fetching().await;
         let stop = Stop::from(error);
@@ -114,6 +116,7 @@ impl Fetcher {
         self.source.any = self.address.clone();
         let found = configs::read(&mut self.source, &names).await?;
         for Cursor { assigned, .. } in &mut self.cursors {
+            // A topic whose configs cannot be read keeps the retention that the mirror has stored.
             let Some(Ok(configs)) = found.get(&assigned.key.0) else { continue };
             let current = tombstones::configured_ms(configs);
             assigned.tombstone_ms = assigned.tombstone_ms.into_iter().chain(current).min();
@@ -125,7 +128,7 @@ impl Fetcher {
     async fn keep_fetching(&mut self) -> Result<Infallible> {
         self.read_tombstone_retention().await?;
         let mut connection = self.source.connect(&self.address).await?;
-        // The alarm is the timer that detects a silent source. All fetches reuse it.
+        // The alarm is the timer with which `exchange` detects a source that sends no bytes. All fetches reuse it.
         let alarm = Alarm::default();
         let newest = connection.version(Api::Fetch).map_err(|error| source::failure(&self.address, &error))?;
         // Without topic ids at the source, only the versions that name topics work.
@@ -135,7 +138,8 @@ impl Fetcher {
 
         loop {
             let now = self.now();
-            // Comparing the last batches again detects a topic that was created again under its name.
+            // After `reset_all`, each cursor fetches its last copied batch again and compares it. Without topic ids,
+            // only that detects a topic that was deleted and created again during a long pause.
             if version < TOPIC_IDS_SINCE && now - responded_at > MAX_UNVERIFIED_PAUSE {
                 self.reset_all();
             }
@@ -150,6 +154,7 @@ impl Fetcher {
                 connection = self.source.connect(&self.address).await?;
             }
             let request = self.request(fetch, version, now);
+            // The response shows the source's state as of this time or later, so the cursors date their progress by it.
             let sent_ms = self.mirrors.now_ms();
             let response = exchange(&mut connection, version, &request, &alarm).await;
             let response = response.map_err(|error| source::failure(&self.address, &error))?;
@@ -166,14 +171,18 @@ impl Fetcher {
             if is_paused(&self.mirrors.image(), &self.running.name) {
                 drop(response);
                 self.mirrors.parts.logs.cluster.wait_for(|image| !is_paused(image, &self.running.name)).await;
+                // The source's session counts the dropped response as delivered, so a full fetch must follow.
                 self.session.reset();
                 continue;
             }
 
+            // The text names the ACL that the request needs, for the message of an authorization error.
             source::check(response.error_code, "Read on the topic")?;
+            // This stores the session id and advances the session's epoch, so that the next fetch is incremental.
             self.session.accepted(response.session_id);
             let (bytes, out_of_range) = self.apply(&response, sent_ms);
             self.running.bytes.fetch_add(bytes, Ordering::Relaxed);
+            // The next fetch waits for the source's quota or for the mirror's rate limit, whichever is longer.
             let pause = tasks::millis(response.throttle_time_ms).max(self.charge(&response));
             // The response's memory is released before the waits below, and an idle fetcher also frees its buffer.
             drop(response);
@@ -318,7 +327,8 @@ impl Fetcher {
         }
 
         // A session leaves out the unchanged partitions, so their absence confirms the source's last offsets. A
-        // throttled response proves nothing, because it is empty whatever the source has.
+        // throttled response proves nothing, because it is empty whatever the source has. A cursor that is out of
+        // range still has outdated offsets, until `move_into_range` clears them.
         if self.now() >= self.confirm_at && response.throttle_time_ms == 0 && out_of_range.is_empty() {
             for cursor in self.cursors.iter_mut() {
                 cursor.confirm(&round);
@@ -361,6 +371,8 @@ impl Fetcher {
         cursor.assigned.note(&stop);
         cursor.reset();
         match stop {
+            // `Blocked` lasts until an operator acts, usually at the source, and only another attempt shows when that
+            // has happened.
             Stop::Retry(_) | Stop::Blocked(_) => drop(self.session.delay(&index, cursor.position(), MAX_BACKOFF, now)),
             Stop::Fail(_) => self.session.remove(&index),
         }

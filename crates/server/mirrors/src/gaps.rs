@@ -57,6 +57,7 @@ impl Gaps {
     }
 }
 
+/// The key of the partition's mark in its topic's stored state. `partition.key` is the topic name and the number.
 fn mark_of(partition: &Assigned) -> String {
     format!("{MARK_PREFIX}{}", partition.key.1)
 }
@@ -126,11 +127,14 @@ fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic])
 
 /// Compares each marked partition that this broker leads with the source, and removes the marks of those that pass.
 /// With `compaction.gaps.allowed`, it removes the marks without a comparison.
+/// It is a background task of the mirror `running`, and never returns. `source` is the cluster that the mirror copies.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let are_allowed = source.settings.allows_compaction_gaps;
     let mut backoff = Backoff::constant(ERROR_BACKOFF);
     loop {
         tasks::sleep(INTERVAL).await;
+        // `changed` completes at the next metadata image. It is created before `view` reads the mirror's state from the
+        // present one, so that no change is missed.
         let changed = mirrors.next_image();
         let view = mirrors.view(&running.name);
         let topics = view.topics_in(TopicState::Mirroring);
@@ -149,7 +153,9 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                 continue;
             }
             match compare::run(&mirrors, &running, &mut source, &partition).await {
+                // The gaps before `end` hide no tombstone. `unmark` acts on this result.
                 Ok(end) => partition.progress.lock().gaps.compared = Some((partition.epoch, end)),
+                // The next round tries again, also after an error that lasts until an operator acts (`Blocked`).
                 Err(Stop::Retry(error) | Stop::Blocked(error)) => {
                     has_error = true;
                     partition.progress.lock().gaps.error = Some(error);
@@ -157,6 +163,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                 // The copy is wrong or cannot continue. Storing that in its progress fails the topic.
                 Err(stop) => partition.note(&stop),
             }
+            // A pass over many partitions can take long, so it removes the marks of the finished ones along the way.
             if tasks::now() >= unmark_at && unmark(&mirrors, &running, are_allowed).await.is_ok() {
                 unmark_at = tasks::now() + UNMARK_INTERVAL;
             }

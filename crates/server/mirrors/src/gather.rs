@@ -1,4 +1,6 @@
-//! Sends a task to the brokers of this cluster, and merges their reports.
+//! Sends a task to the brokers of this cluster, and merges their reports. A mirror copies topics from another cluster,
+//! the *source*, and one broker coordinates it. In a *failback*, a topic exists here already, so each replica first
+//! truncates the records that the source lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,20 +23,24 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The reports of all unfenced brokers.
 #[derive(Default)]
 pub(super) struct Gathered {
+    /// For each partition, the report of its leader.
     pub(super) leaders: BTreeMap<Key, Replica>,
-    /// The log end offsets of all replicas; the maximum for one that has yet to rewind.
+    /// The log end offsets of all replicas. It is `Offset::MAX` for one that has yet to truncate for a failback, so
+    /// that it fails every check for a completed truncation.
     pub(super) log_ends: BTreeMap<(NodeId, Key), Offset>,
     /// The replicas of tiered topics that are ready to truncate.
     pub(super) downloaded: BTreeSet<(NodeId, Key)>,
     /// The highest end offsets that any broker has seen at the source.
     pub(super) source_ends: BTreeMap<Key, Offset>,
+    /// What the brokers have reported as obstacles, and as mere warnings.
     pub(super) problems: Vec<Str>,
     pub(super) notes: Vec<Str>,
     pub(super) group_ids: Vec<Str>,
     /// The time since the group offsets were copied, and the number of groups.
     pub(super) synced: Option<(i64, i32)>,
+    /// The errors of the brokers that have not done the task.
     pub(super) errors: Vec<Refusal>,
-    /// A broker runs an earlier version, which raises no conditions.
+    /// A broker runs an earlier version, which does not publish the mirror's problems as health conditions.
     pub(super) lacks_conditions: bool,
 }
 
@@ -44,10 +50,11 @@ impl Gathered {
         self.errors.pop().map_or(Ok(self), Err)
     }
 
-    /// Merges the report of the broker `node`.
+    /// Merges the report of the broker `node`. `view` has the mirror's state and the cluster's metadata.
     pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
         self.lacks_conditions |= !report.raises_conditions();
-        // The mirror's coordinator polls the source's end offsets, and the leaders see them in their fetches.
+        // The mirror's coordinator polls the source's end offsets, and the leaders see them in their fetches. A
+        // negative offset is unknown.
         let polled = report.source_ends.iter().map(|end| (&end.topic, end.partition, end.offset));
         let fetched =
             report.replicas.iter().map(|replica| (&replica.topic, replica.partition, replica.source_end_offset));

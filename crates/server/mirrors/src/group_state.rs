@@ -21,8 +21,8 @@ use super::source_groups::SourceGroups;
 use super::view::View;
 use super::{Mirrors, Result};
 
-/// The keys of a group's stored state: the topics that are not selected, why configs are missing, and the first such
-/// key.
+/// The keys of a group's stored state: the topics that its application needs but the mirror does not select, why its
+/// configs are not copied, and a config key that the controller has rejected.
 pub(super) const OMITTED_TOPICS: &str = "omitted.topics";
 pub(super) const CONFIG_ERROR: &str = "config-error";
 pub(super) const REJECTED_KEY: &str = "rejected.key";
@@ -31,9 +31,9 @@ pub(super) const LACKS_OFFSETS: &str = "lacks.offsets";
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const GROUPS_AT_ONCE: usize = 200;
-/// The groups whose configs are copied.
+/// The maximum number of groups whose configs are copied.
 const MAX_GROUPS: usize = 10_000;
-/// The omitted topics that are stored for one group.
+/// The maximum number of omitted topics that are stored for one group.
 const MAX_OMITTED: usize = 50;
 
 /// The configs that are set at the source, or why they cannot be read.
@@ -49,7 +49,8 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
-        // No topic fails back in a periodic round, so that list is empty. `copied` has the groups that are up to date.
+        // With `CARRY`, the group coordinators take the source's start offsets. No topic fails back in a periodic
+        // round, so that list is empty. `copied` has the groups that are up to date.
         let offsets = self.copy_share_offsets(view, CARRY, &[], &found.shares).await;
         let copied = offsets.iter().flat_map(|gathered| gathered.group_ids.iter().cloned()).collect();
         let offsets = offsets.map(|gathered| gathered.problems);
@@ -79,6 +80,7 @@ impl Mirrors {
         is_dry_run: bool,
         response: &mut wire::MirrorResponse,
     ) -> Result<()> {
+        // A share group's `commits` are its start offsets at the source.
         for id in found
             .shares
             .iter()
@@ -94,7 +96,8 @@ impl Mirrors {
             // In the overridden topics, the source's offsets replace even those that clients have set here.
             let overridden = if is_dry_run { &[] } else { returning };
             let copied = self.copy_share_offsets(view, CARRY_FINAL, overridden, &found.shares).await?;
-            // The notes of a dry run name offsets as kept that the real failback replaces.
+            // The dry run of a failback overrides nothing. Its notes are dropped, because they would report offsets as
+            // kept that the real promotion replaces.
             if overridden == returning {
                 response.notes.extend(copied.notes);
             }
@@ -123,7 +126,10 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Copies the configs of groups, and updates what the mirror stores about each group. Returns the problems.
+    /// Copies the configs of groups from the source cluster, and updates the keys that the mirror stores about each
+    /// group in the metadata log. `view` has the mirror's state and this cluster's metadata, and `found` has the
+    /// source's groups. With `is_full`, it also asks the source which groups have configs. Returns the problems to
+    /// report.
     async fn copy_group_configs(
         &self,
         source: &mut Source,
@@ -131,7 +137,8 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
-        // The configs to read are those of groups that have had some, and of all share groups.
+        // `known` are the groups with stored keys. The configs to read are those of groups that have had some, and of
+        // all share groups.
         let known: BTreeSet<Str> = view.image.mirrored_groups(&view.name).map(|(id, _)| id.into()).collect();
         let has_configs = |id: &&Str| has_seen_configs(&stored(view, id));
         let mut ids: BTreeSet<Str> = known.iter().filter(has_configs).cloned().collect();
@@ -158,7 +165,8 @@ impl Mirrors {
                 changes.extend(stored.keys().map(|name| entry(name, None)));
             } else {
                 changes.extend(configs.get(id).into_iter().flat_map(|config| config_changes(view, id, config)));
-                // While the group's offsets cannot be read, what is known of it stays.
+                // `found.listed` has the selected groups that exist at the source. It may be incomplete while reading
+                // the groups has `problems`, so a group counts as deleted only without any.
                 let is_gone = found.problems.is_empty() && !found.listed.contains(id);
                 if is_gone {
                     changes.push(entry(LACKS_OFFSETS, None));
@@ -215,6 +223,7 @@ impl Mirrors {
         let stored = stored(view, &group.group_id);
         rest.retain(|change| stored.get(&change.name) != change.value.as_ref());
         if !rest.is_empty() {
+            // `rest` has no config that the controller could reject, so no reason is expected.
             self.update_groups(view, with(rest)).await?;
         }
         Ok(())
@@ -277,7 +286,7 @@ fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs
             continue;
         }
         changes.push(entry(&format!("{}{name}", key::COPIED_PREFIX), new.cloned()));
-        // The first copy also replaces what this cluster had before the mirror, as on the way back.
+        // The first copy also replaces what this cluster had before the mirror, as in a failback.
         if !has_seen_configs(&stored) || own.get(name) == old {
             changes.push(Change { is_config: true, ..entry(name, new.cloned()) });
         }
@@ -347,6 +356,7 @@ async fn omitted_topics(
     let has_patterns = ["topics.include", "topics.exclude"].iter().any(|name| view.stored.contains_key(*name));
     let mut left_out = Vec::new();
     if has_patterns && !groups.is_empty() {
+        // `None` requests all topics. The names are sorted, which the binary search below needs.
         left_out.extend(source.metadata(None).await?.into_keys());
         left_out.retain(|name| !view.topics.contains_key(name) && !source.settings.selects_topic(name));
     }

@@ -1,9 +1,10 @@
-//! The offsets of a Streams application or a queue wait until the copy has what was written before them: its
-//! changelogs, repartition topics or dead letters.
+//! The offsets of a Streams application or a share group (a queue) wait until the copy has what was written before
+//! them: its changelogs, repartition topics or dead letters.
 //!
 //! Topics are copied independently. Offsets that overtook a changelog would make the application skip input that its
 //! state lacks. So the coordinator reads the offsets, then the source's end offsets, and commits the former when the
-//! copy's last stable offsets have reached the latter. They are committed unchanged, because they belong together.
+//! copy's last stable offsets have reached the latter. They are not lowered to what has been copied, because they
+//! belong together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,16 +50,18 @@ impl Waiting {
         self.0.values().map(|reading| reading.at).min()
     }
 
-    /// Returns the groups with the offsets to commit. The source had `groups`, then `ends`, and then the copy had
-    /// `status`.
-    /// A group whose offsets must wait is returned without any. `status` has the reports of the leaders in this
-    /// cluster.
+    /// Returns the groups with the offsets to commit. A group whose offsets must wait is returned without any.
+    ///
+    /// The arguments were read in this order: the source's `groups` with their committed offsets, the source's end
+    /// offsets `ends`, and `status`, which has the reports of the leaders in this cluster. `view` is the mirror's
+    /// metadata.
     pub(super) fn release(
         &mut self,
         view: &View,
         groups: Vec<Group>,
         (ends, status): &(Arc<BTreeMap<Key, Offset>>, Gathered),
     ) -> Vec<Group> {
+        // The readings of groups that are no longer among `groups` are dropped with `before`.
         let mut before = std::mem::take(&mut self.0);
         let mut released = Vec::new();
         for group in groups {
@@ -67,8 +70,9 @@ impl Waiting {
             // topic.
             let is_of_streams =
                 state_topics(view, &id).iter().any(|topic| topic.image.name.starts_with(&format!("{id}-")));
-            // A promotion has copied the final offsets of a stopped group, which no earlier reading may replace.
-            // So only a group with members at the source waits for its output.
+            // A promotion, which ends the mirroring and makes the topics writable here, has copied the final offsets of
+            // a group without members, and no earlier reading may replace them. So only a group with members at the
+            // source (`is_active`) waits for its output.
             let awaits_output = is_of_streams && group.is_active;
             let latest = Reading { group, ends: ends.clone(), at: tasks::now(), awaits_output };
             if latest.is_copied(view, ends, status) {
@@ -79,7 +83,8 @@ impl Waiting {
             // Offsets that the source has deleted meanwhile must not return.
             let earlier =
                 before.remove(&id).filter(|earlier| earlier.group.commits.iter().all(|commit| latest.has(commit)));
-            // The earlier reading stays until the copy has reached it. The latest one then takes its place.
+            // The earlier reading stays until the copy has reached it, because a copy that always lags would never
+            // reach the latest one. That then takes its place.
             let waiting = match earlier {
                 Some(earlier) if earlier.is_copied(view, ends, status) => {
                     released.push(earlier.into_group());

@@ -23,7 +23,8 @@ use super::view::{entry, of_topics, removal};
 use super::writes::SourceBatches;
 use super::{Mirrors, Running};
 
-/// The keys of a topic's count, of the part that raises a condition, and of the time since when it does.
+/// The keys of a topic's stored state: all skipped offsets, those that raise a condition until an operator dismisses
+/// them, and the time since when they do.
 pub(super) const SKIPPED: &str = "skipped";
 pub(super) const UNDISMISSED: &str = "skipped.undismissed";
 pub(super) const UNDISMISSED_MS: &str = "skipped.ms";
@@ -42,7 +43,8 @@ pub(super) struct Count {
 }
 
 impl Count {
-    /// A first copy races with retention, and Streams deletes what it has processed. Both are routine.
+    /// Counts `all` skipped offsets. None is unexpected if a first copy that follows the source's log start offset
+    /// loses its race with retention, or in a repartition topic, from which Streams deletes what it has processed.
     /// `has_started` means that the partition's first copy has caught up.
     pub(super) fn of(all: i64, topic: &str, has_started: bool, settings: &MirrorSettings) -> Count {
         let is_routine = (settings.follows_log_start && !has_started) || topic.ends_with("-repartition");
@@ -68,8 +70,12 @@ impl Unstored {
     }
 }
 
-/// Makes `batches` continue a copy that ends before `start`, which is the offset of their first batch or the end of an
-/// empty source. Fails if the records before the hole are kept, and may be wrong without it.
+/// Prepares the fetched `batches` for an append to `copy`, the mirrored partition in this cluster, whose log ends
+/// before `start`. That is the offset of their first batch, or the end of an empty source. It puts the markers that the
+/// hole needs in front of them.
+///
+/// `Stop::Fail` ends the topic's mirroring, if the records before the hole are kept and may be wrong without the
+/// missing ones. After `Stop::Retry`, the caller tries again later.
 pub(super) fn bridge(
     copy: &Assigned,
     settings: &MirrorSettings,
@@ -77,8 +83,10 @@ pub(super) fn bridge(
     start: Offset,
 ) -> Result<(), Stop> {
     let log = copy.partition.log();
+    // `from` and `to` are the log end offsets before and after the append of `batches`.
     let end = batches.from;
     debug_assert!(end < start && start <= batches.to);
+    // These are the producers with an open transaction in the copy. Its marker may have been in the hole.
     let mut open = log.active_producers().map_err(|error| Stop::Retry(error.to_string().into()))?;
     open.retain(|producer| producer.transaction_start.is_some());
 
@@ -88,6 +96,7 @@ pub(super) fn bridge(
     };
     // If the copy follows the source's log start offset, the records before the hole are deleted, so none can be wrong.
     if settings.follows_log_start {
+        // The append first deletes the records before this offset.
         batches.log_start = start;
     } else {
         let remedy = "keep the copy with `vltava mirrors failover --topics`, or give up its old records with \
@@ -95,24 +104,29 @@ pub(super) fn bridge(
         if !open.is_empty() {
             return fail("they may have ended a transaction of the copy", remedy);
         }
+        // `tombstone_ms` is set if the source compacts the topic. With `compaction.gaps.allowed`, the operator accepts
+        // missed tombstones.
         if (copy.tombstone_ms.is_some() || log.options().compact) && !settings.allows_compaction_gaps {
             return fail("they may have had tombstones for keys of the copy", remedy);
         }
     }
 
-    // A producer that continues after the hole ends its transaction there.
+    // A producer with transactional batches after the hole needs no marker here: the source's next one ends its
+    // transaction.
     let fetched = Batches::stored(&batches.records).map_while(Result::ok);
     let continuing: BTreeSet<i64> =
         fetched.filter(|batch| batch.is_transactional()).map(|batch| batch.producer_id()).collect();
     open.retain(|producer| !continuing.contains(&producer.producer_id));
     // Each open transaction needs an abort marker, which takes one offset of the hole.
     if open.len() as i64 > start - end {
-        // Not all of them can have ended in the hole, so later batches or deletions free offsets for the markers.
+        // The source would also have needed an offset for each marker, so some of these transactions are still open
+        // there. Later batches show which, or further deletions widen the hole.
         return Err(Stop::Retry(format!("waiting for the source to end its transactions after offset {start}").into()));
     }
 
-    // The records of these transactions are deleted. Later records of one that continues get its real outcome.
-    // A producer's coordinator epoch is negative until its first marker.
+    // Aborting is harmless, because the records so far of these transactions are deleted. If one continues at the
+    // source, its later records get the real outcome. A producer's coordinator epoch is negative until its first
+    // marker.
     let aborts = open.iter().map(|producer| (producer.producer_id, producer.epoch, producer.coordinator_epoch.max(0)));
     let mut markers: Vec<_> = (end..).zip(aborts).collect();
     if batches.records.is_empty() && end + (markers.len() as i64) < start {
@@ -140,7 +154,7 @@ pub(super) fn bridge(
         bytes.extend_from_slice(&batches.records);
         batches.records = bytes.into();
     }
-    // The log continues across the hole, instead of restarting after it.
+    // `restart_at` would move the log to `start` first. It continues across the hole instead.
     batches.restart_at = None;
     Ok(())
 }
@@ -178,7 +192,8 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
             Some(topic.update(entries(&topic.stored, *count, mirrors.now_ms())))
         });
         let updates: Vec<_> = updates.collect();
-        // After an error the counts stay for the next attempt. Another condition names a controller that is down.
+        // After an error the counts stay for the next attempt. The error is not reported, because a controller that is
+        // down has a condition of its own.
         if updates.is_empty() || mirrors.update(&mut view, of_topics(updates)).await.is_ok() {
             // Fetchers may have added more during the update, so only the stored part is subtracted.
             running.skipped.counts.lock().retain(|topic, left| {

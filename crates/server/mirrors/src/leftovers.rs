@@ -1,10 +1,9 @@
-//! Finds the topics, users and permissions that only this cluster has. On the way back, an operator has usually deleted
+//! Finds the topics, users and permissions that only this cluster has. In a failback, an operator has usually deleted
 //! or revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
 //! mirror cannot determine. So each text has a command that removes the item, and a setting that keeps it.
 //!
-//! The way back is a failback: the source is the standby that took over from this cluster. A switch ends the copying
-//! and makes the topics writable here. The principals in the setting `local.principals` may differ between the
-//! clusters.
+//! In a failback, the source is the standby that took over from this cluster. A switch ends the copying and makes the
+//! topics writable here. The principals in the setting `local.principals` may differ between the clusters.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +17,13 @@ use super::source::{self, Source, SourceTopics};
 use super::view::View;
 use super::{Mirrors, Result, passwords, patterns, switched};
 
-/// The topics or ACLs that one response names.
+/// The maximum number of topics, users or ACLs that one list of texts names.
 const MAX_NAMED: usize = 20;
 
 /// The selected topics that the source lacks, and that no mirror maintains.
 pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> Vec<Str> {
-    // A topic that this mirror has switched earlier belongs to this cluster, so it is no leftover.
+    // A topic that this mirror has switched earlier belongs to this cluster, so it is no leftover. Neither is the
+    // read-only topic of another mirror.
     let is_left = |name: &&Str| {
         source.settings.selects_topic(name)
             && !at_source.contains_key(*name)
@@ -35,7 +35,7 @@ pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> 
 }
 
 /// Describes the leftover topics, each with the commands that delete it and keep it.
-/// `mirror_exists` is whether it does when the operator reads the texts.
+/// `mirror_exists` is whether the mirror exists by the time the operator reads the texts.
 pub(super) fn describe_topics(view: &View, names: &[Str], mirror_exists: bool) -> Vec<Str> {
     let texts = names.iter().map(|name| {
         // Without the separator, the command line would take such a name for a flag.
@@ -54,7 +54,8 @@ pub(super) fn describe_deleted_user(user: &str) -> String {
     format!("user {user} was deleted at the source, but still has a password here: run {}", deletion_of(user))
 }
 
-/// Describes the users whose deletion at the source the mirror has seen. A stopped mirror cannot be altered.
+/// Describes the users whose deletion at the source the mirror has seen. With `may_alter`, each text also has the
+/// command that keeps the user. A stopped mirror cannot be altered.
 pub(super) fn deleted_users(view: &View, may_alter: bool) -> Vec<Str> {
     let texts = passwords::deleted_users(view).into_iter().map(|user| {
         let text = describe_deleted_user(&user);
@@ -63,7 +64,8 @@ pub(super) fn deleted_users(view: &View, may_alter: bool) -> Vec<Str> {
     limited(texts, "users")
 }
 
-/// Describes the other users that have a password only here. No mirror ran while the source had taken over.
+/// Describes the other users that have a password only here. No mirror ran after the source had taken over, so none
+/// could see their deletion.
 pub(super) async fn extra_users(source: &mut Source, view: &View) -> Result<Vec<Str>> {
     let deleted = passwords::deleted_users(view);
     let mut users = passwords::local_users(&view.image);
@@ -144,6 +146,8 @@ impl Mirrors {
 }
 
 /// The ACLs with this permission that have no equivalent among `others`, each with a resource to which only it applies.
+/// An equivalent has the same principal, host and resource, and the same operation or All. Only the ACLs on the
+/// sorted `topics`, on groups and on transactional ids count, and not those of `local.principals`.
 fn lacking<'a>(
     acls: &'a BTreeSet<Fields>,
     others: &BTreeSet<Fields>,
@@ -151,9 +155,9 @@ fn lacking<'a>(
     topics: &[Str],
     settings: &MirrorSettings,
 ) -> Vec<(&'a Fields, String)> {
-    // A topic's ACL may have been copied under a narrower pattern, so they are compared by topic.
+    // This names the resources of an ACL that matter to the mirror, as they appear in the message. A topic's ACL may
+    // have been copied under a narrower pattern, so it is expanded to each of `topics` that it covers.
     let resources = |acl: &Fields| -> Vec<String> {
-        // The result names the resources of an ACL that matter to the mirror, as they appear in the message.
         let name = &acl.resource_name;
         let is_prefix = acl.pattern_type == PatternType::Prefixed.code();
         let noun = match ResourceType::from_code(acl.resource_type) {
@@ -161,6 +165,7 @@ fn lacking<'a>(
             Some(ResourceType::Topic) => {
                 return covered(topics, acl.pattern_type, name).iter().map(Str::to_string).collect();
             }
+            // An ACL on a single group counts only if the mirror's settings select that group.
             Some(ResourceType::Group) if is_prefix || *name == "*" || settings.selects_group(name) => "group",
             Some(ResourceType::TransactionalId) => "transactional id",
             _ => return Vec::new(),

@@ -111,7 +111,8 @@ fn unavailable(message: impl Into<Str>) -> Refusal {
     Refusal::new(ErrorCode::BrokerNotAvailable, message)
 }
 
-/// The rehearsal of a restore has the production cluster's mirrors and their credentials, and must not use them.
+/// Whether this cluster is the trial restore of a backup, which may only read the object store. Such a cluster has the
+/// production cluster's mirrors and their credentials, and must not use them.
 fn rehearses_restore(image: &ClusterImage) -> bool {
     image.store_claim().is_some_and(|claim| claim.is_read_only)
 }
@@ -139,6 +140,7 @@ pub struct MirrorParts {
 /// All mirrors on one broker.
 pub struct Mirrors {
     parts: MirrorParts,
+    /// The connections to the other brokers of this cluster.
     brokers: Pool,
     running: Mutex<BTreeMap<Str, Arc<Running>>>,
     /// The fetchers of all mirrors, which divide `vltava.mirror.memory.bytes` among them.
@@ -149,8 +151,9 @@ pub struct Mirrors {
 #[derive(Default)]
 struct Running {
     name: Str,
-    /// Of the partitions that this broker leads, with the id of their topic.
+    /// The progress of the partitions that this broker leads, with the id of their topic.
     progress: Mutex<BTreeMap<Key, (Uuid, SharedProgress)>>,
+    /// The result of the last round, if this broker is the coordinator.
     sync: Mutex<sync::Status>,
     /// The problems of the tasks that every broker runs, by task.
     local_problems: Mutex<BTreeMap<&'static str, Problem>>,
@@ -159,6 +162,7 @@ struct Running {
     /// Holds this broker's conditions of the mirror, which are the problems that an operator sees.
     /// The lock orders the calls of [`Mirrors::review`].
     raiser: Mutex<Option<Raiser>>,
+    /// The counts of offsets that the source deleted before they were copied, until the metadata log has them.
     skipped: holes::Unstored,
     /// The rate limiter for `bytes.per.second`, which all fetches of this mirror share.
     pace: Pace,
@@ -221,11 +225,14 @@ impl Mirrors {
         running.local_problems.lock().clear();
 
         let stop = CancellationToken::new();
+        // `watch` raises the conditions, `reach` finds out whether other brokers reach the source, and `holes` stores
+        // the counts of skipped offsets.
         self.spawn(&stop, Box::pin(watch::run(self.clone(), running.clone())));
         self.spawn(&stop, Box::pin(reach::run(self.clone(), running.clone())));
         self.spawn(&stop, Box::pin(holes::run(self.clone(), running.clone())));
-        // A failover needs neither the source nor valid settings.
+        // `switch` completes a failover, which needs neither the source nor valid settings.
         self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));
+        // This task raises conditions for the state of applications that the mirror does not copy.
         self.spawn(&stop, Box::pin(not_carried::watch(self.clone(), name.clone())));
         self.spawn(&stop, Box::pin(self.clone().start_copying(running, stored.clone(), stop.clone())));
         stop.drop_guard()
@@ -247,7 +254,9 @@ impl Mirrors {
         };
 
         running.set_local_problem("settings", None);
-        // `fork` gives each task its own connections to the source.
+        // `assign` runs the fetchers, `cleanup` releases copied records for retention and compaction, and `gaps` tracks
+        // what the source has compacted before the copy. `sync` makes topics, configs, ACLs and group offsets follow
+        // the source. `fork` gives each task its own connections to the source.
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(gaps::run(self.clone(), running.clone(), source.fork())));
@@ -312,8 +321,9 @@ impl Mirrors {
         self.submit(view, MirrorUpdate { new_version: (view.version + 1).max(self.now_ms()), ..update }).await
     }
 
-    /// Sends a change to the controller, and waits until this broker's metadata has it. A `new_version` of 0 deletes
-    /// the mirror. It fails with INVALID_UPDATE_VERSION if the mirror has changed since the view.
+    /// Sends a change to the controller, waits until this broker's metadata has it, and refreshes `view`, the snapshot
+    /// of the mirror on which the change was decided. A `new_version` of 0 deletes the mirror. It fails with
+    /// INVALID_UPDATE_VERSION if the mirror has changed since that snapshot.
     async fn submit(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
         // The controller derives its random choices from the seed, such as the ids of new topics and ACLs.
         let seed = Uuid::from_random(self.parts.random.next_16());
@@ -339,7 +349,8 @@ impl Mirrors {
         tasks::timeout(METADATA_TIMEOUT, is_applied)
             .await
             .ok_or_else(|| unavailable("this broker's metadata is behind"))?;
-        // If another change has followed already, the caller's next one is rejected.
+        // The view gets this change's version, even if another change has followed already. The controller then rejects
+        // the caller's next one, which was decided without knowing that change.
         *view = View { version: new_version, ..self.view(&view.name) };
         Ok(())
     }

@@ -41,7 +41,7 @@ pub(super) const GROUPS: &str = "groups";
 pub(super) const COMPARE: &str = "compare";
 /// Delete the copied offsets in the topics which the source lacks.
 pub(super) const DELETE: &str = "delete";
-/// Move the offsets of the groups without members into the ranges.
+/// Move the offsets of the groups without members into the task's ranges.
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group can still commit an offset beyond them. The task's topics have lost records.
 pub(super) const REWIND: &str = "rewind";
@@ -82,21 +82,26 @@ impl Mirrors {
                 running.sync.lock().add_to(&mut report);
                 report.problems.extend(gaps::problem(&running));
                 report.problems.extend(running.local_problems.lock().values().map(|problem| problem.text.clone()));
-                // Every command ends with this task, so its effect on the conditions is visible when it returns.
+                // This updates the mirror's conditions. Every command ends with this task, so its effect on them is
+                // visible when it returns.
                 self.review(&running);
                 // The flag distinguishes this broker from one of an earlier version.
                 report.set_raises_conditions(true);
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
+            // To carry is to copy the start offsets of share groups.
             CARRY | CARRY_FINAL => report = Box::pin(self.carry_share_offsets(task)).await?,
             LIST_SHARES => report.group_ids = self.share_group_ids()?,
             DELETE_SHARES => report = Box::pin(self.delete_copied_shares(task)).await?,
+            // This tests whether this broker reaches the source, with a Metadata request.
             REACH => Box::pin(self.reach_source(&task.mirror)).await?,
+            // The notes name the groups whose offsets were reset in these topics.
             RESETS => report.notes = self.describe_resets(&task.topics),
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
+            // This discards the progress that groups have made in a trial failover.
             DISCARD => Box::pin(self.discard_local(task)).await?,
             CLAMP | REWIND => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
@@ -154,9 +159,9 @@ impl Mirrors {
         replica
     }
 
-    /// Does `FLUSH` or `SEAL` for the partitions that this broker leads, and waits for their ISRs and disks.
-    /// Sets `committed_end` for each partition whose whole log is safe.
-    /// For any other, that offset is -1, and `error` has the reason.
+    /// Does `FLUSH` or `SEAL` for those of the task's partitions (`led`) that this broker leads, and waits for their
+    /// ISRs and disks. Returns a report for each, with the progress from `running`. If the whole log is safe,
+    /// `committed_end` is the offset after the last mirrored record. Otherwise it is -1, and `error` has the reason.
     async fn commit_logs(
         &self,
         task: &MirrorTask,
@@ -174,8 +179,8 @@ impl Mirrors {
         let now_ms = self.now_ms();
         let write = move || {
             let write_one = |partition: Arc<Partition>| {
-                // `seal` aborts the open transactions, and appends a marker at which replicas forget the source's
-                // producers.
+                // `seal` ends the copy. It aborts the open transactions, and appends a marker at which replicas forget
+                // the source's producers.
                 let written = if seals { Mirrored::of(&partition).seal() } else { whole_log(&partition, now_ms) };
                 (written, partition)
             };
@@ -196,6 +201,7 @@ impl Mirrors {
         let deadline = tasks::now() + COMMIT_TIMEOUT;
         let mut replicas = Vec::new();
         for (written, partition) in written {
+            // `records.end` is the log end to wait for. After a seal, it is beyond `end` by the appended markers.
             let (committed_end, error) = match written {
                 Err(error) => (NO_OFFSET, error.to_string()),
                 Ok((end, records)) => match partition.wait_for_isr_and_disk(records, deadline).await {
@@ -276,7 +282,8 @@ impl Mirrors {
 fn whole_log(partition: &Partition, now_ms: i64) -> Written {
     let any_term = None;
     let needs_isr = true;
-    // A term is an unbroken period in which this broker leads.
+    // A term is an unbroken period in which this broker leads. `None` accepts the current one, whichever it is, and
+    // `needs_isr` stands for `acks=all`.
     let (term, _) = partition.term_to_append(any_term, needs_isr)?;
     let end = partition.log_end();
     Ok((end, Unacknowledged { term, end, needs_isr, needs_disk: partition.awaits_disk(needs_isr, now_ms) }))

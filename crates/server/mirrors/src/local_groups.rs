@@ -10,7 +10,7 @@ use types::{ErrorCode, Offset, Str, Uuid};
 /// By topic id and partition.
 type StartOffsets = BTreeMap<(Uuid, i32), Offset>;
 
-/// Reads a coordinator's durable state and its soft state.
+/// Reads a coordinator's replicated state and its in-memory (soft) state.
 pub type GroupReader<'a> = dyn FnMut(&GroupCoordinator, &<GroupCoordinator as Ledger>::Soft) + 'a;
 
 /// The group coordinators on this broker. `partitions` is the partition count of `__consumer_offsets`.

@@ -22,6 +22,7 @@ use super::view::{LocalTopic, STOPPED, View};
 pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
     let raiser = mirrors.parts.logs.conditions.raiser();
     loop {
+        // This completes at the next image. It is created first, so that no change during the check is missed.
         let changed = mirrors.next_image();
         let image = mirrors.image();
         let has_groups = mirrors.is_coordinator(&image) && image.mirrored_groups(&name).next().is_some();
@@ -75,14 +76,17 @@ fn conditions(view: &View) -> Vec<Condition> {
     all
 }
 
-/// The notes for a switch of these topics.
-/// `is_planned` is true for a promotion, which waits until the copy is complete, and false for a failover.
+/// The notes for a switch of these topics: warnings in the response to the operator who requests it. `view` is the
+/// mirror in this cluster's metadata. `is_planned` is true for a promotion, which waits until the copy is complete, and
+/// false for a failover.
 pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec<Str> {
     let mut notes = Vec::new();
     for (name, id) in omitted(view) {
         notes.push(format!("not carried: topic {name} of group {id}: {}", effect(name)));
     }
 
+    // `stored` is the mirror's state for a group. It has `CONFIG_ERROR` with the reason why the group's configs are not
+    // copied, and `LACKS_OFFSETS` while the start offsets of a share group cannot be copied.
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         let note = |error| format!("not carried: configs of group {id}, so this cluster's apply: {error}");
         notes.extend(stored.get(CONFIG_ERROR).map(note));
@@ -94,7 +98,8 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
         }
     }
 
-    // A failover can lose the newest records, which harms some kinds of state topics in particular.
+    // A failover can lose the newest records, which harms some kinds of state topics in particular. These are the
+    // topics in which an application keeps its state, and `StateTopic::of` recognizes them by name and configs.
     for name in topics.iter().map(|topic| &topic.image.name).filter(|_| !is_planned) {
         let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
         let effect = match StateTopic::of(name, &configs) {

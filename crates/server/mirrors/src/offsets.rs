@@ -25,9 +25,9 @@ use super::source_groups::commit;
 use super::view::{REWOUND_MS, View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
 
-/// The groups in one task.
+/// The maximum number of groups in one task.
 const GROUPS_AT_ONCE: usize = 50;
-/// The offsets in one commit, which must fit into one batch.
+/// The maximum number of offsets in one commit, which must fit into one batch.
 const OFFSETS_AT_ONCE: usize = 200;
 /// Unchanged offsets are committed again after at most this time, so that they do not expire.
 const MAX_REFRESH_MS: i64 = 3_600_000;
@@ -59,6 +59,7 @@ fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
 /// Whether the task is the last copy of offsets before the topic fails back. A client in this cluster may then have
 /// committed a position from before the truncation, which cannot be distinguished from progress in the new records.
 pub(super) fn fails_back(task: &MirrorTask, topic: &Str) -> bool {
+    // Only the final copy of a promotion names topics in its task: those that fail back, sorted.
     task.topics.binary_search(topic).is_ok()
 }
 
@@ -103,8 +104,8 @@ impl LocalGroup {
         Ok(())
     }
 
-    /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
-    /// existed before, former members do not show that.
+    /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. Former members
+    /// count as proof only if the mirror has created the topic, because they may otherwise predate the mirror.
     fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
         let by_member = self.has_members || (self.had_members && rewound_ms < 0);
         is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
@@ -162,12 +163,12 @@ impl Mirrors {
         Ok(reports)
     }
 
-    /// Makes every group coordinator move its offsets into these ranges.
+    /// Makes every group coordinator move its offsets into these ranges. `kind` is the task that the coordinators do.
     pub(super) async fn clamp(&self, view: &View, kind: &'static str, ranges: Vec<Range>) -> Result<()> {
         self.gather_from_coordinators(view, &MirrorTask { ranges, ..task(view, kind, Vec::new()) }).await.map(drop)
     }
 
-    /// The same after a failback, which has removed records from the topics in `truncated`. They are in order.
+    /// The same after a failback, which has removed records from the topics in `truncated`. They are sorted.
     pub(super) async fn rewind_groups(&self, view: &View, truncated: Vec<Str>, ranges: Vec<Range>) -> Result<()> {
         let task = MirrorTask { ranges, ..task(view, REWIND, truncated) };
         self.gather_from_coordinators(view, &task).await.map(drop)
@@ -175,9 +176,10 @@ impl Mirrors {
 
     /// Fails unless the coordinator of every group has done the task.
     pub(super) async fn gather_from_coordinators(&self, view: &View, task: &MirrorTask) -> Result<Gathered> {
-        // A coordinator that has moved meanwhile may have missed the task.
+        // A coordinator that has moved meanwhile may have missed the task, so the leaders are compared afterwards.
         let coordinators = || self.image().topic(CONSUMER_OFFSETS).cloned();
         let before = coordinators();
+        // `gather` sends the task to all unfenced brokers, and `complete` fails unless each has done it.
         let gathered = self.gather(view, task).await.complete()?;
         if before != coordinators()
             || before.is_some_and(|topic| topic.partitions.values().any(|partition| !partition.has_leader()))
@@ -215,7 +217,7 @@ impl Mirrors {
         ids
     }
 
-    /// The groups of this broker's coordinators that have an offset in one of `topics`, which are in order.
+    /// The groups of this broker's coordinators that have an offset in one of `topics`, which are sorted.
     pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Result<Vec<Str>> {
         if self.parts.groups.is_loading() {
             return Err(unavailable("waiting for the group coordinators"));
@@ -225,12 +227,13 @@ impl Mirrors {
     }
 
     /// One of `topics` in which a consumer in this cluster has committed, if the group has no members now. `topics` are
-    /// in order.
+    /// sorted.
     pub(super) fn topic_of_departed_consumer(&self, id: &Str, topics: &[Str]) -> Option<Str> {
         let group = self.local_group(id).filter(|group| !group.has_members)?;
         for ((topic, _), own) in group.offsets {
             let has_consumed = topics.binary_search(&topic).is_ok() && is_from_client(&own, self.rewound_ms(&topic));
-            // A group that the source does not have has no other offsets to continue at.
+            // `mirror_of_group` is set if the mirror copies the group's offsets in this topic. Otherwise the group has
+            // no other offsets to continue at.
             if has_consumed && super::deleted_groups::mirror_of_group(&self.image(), id, Some(&topic)).is_some() {
                 return Some(topic);
             }
@@ -242,8 +245,8 @@ impl Mirrors {
         self.image().mirrored_topic(topic).map_or(-1, |stored| stored.number(REWOUND_MS))
     }
 
-    /// The group's offsets in the topics that the source lacks, apart from those of its consumers in this cluster. The
-    /// topics and the commits are in order.
+    /// The group's offsets in `topics` that the source lacks, apart from those of its consumers in this cluster. The
+    /// topics and the source's commits are sorted.
     fn only_here(&self, topics: &[Str], source: &Group) -> Result<BTreeMap<Key, OffsetAndMetadata>> {
         let local =
             self.local_group(&source.group_id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
@@ -291,10 +294,12 @@ impl Mirrors {
         for group in &task.groups {
             let id = &group.group_id;
             let deleted = self.only_here(&task.topics, group)?;
-            let Some(((topic, _), own)) = deleted.first_key_value() else { continue };
+            let commit_times = deleted.iter().map(|((topic, _), own)| (topic, own.commit_timestamp));
+            let Some((topic, may_be_copy)) = topic_to_report(commit_times, |topic| self.rewound_ms(topic)) else {
+                continue;
+            };
             let found = format!("group {id} has offsets of {topic} here that the source lacks");
-            // An offset from before the mirror cannot be a copy, so it does not block the promotion.
-            if own.commit_timestamp <= self.rewound_ms(topic) {
+            if !may_be_copy {
                 report.notes.push(format!("{found}, and keeps them").into());
             } else {
                 report.problems.push(
@@ -311,25 +316,29 @@ impl Mirrors {
         self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4)
     }
 
-    /// Commits the source's offsets for the task's groups, whose coordinators are on this broker. The report's problems
-    /// block a promotion, and its notes are warnings.
+    /// Commits the source's offsets for the task's groups, whose coordinators are on this broker. A task is a request
+    /// from the mirror's coordinator. The report's problems block a promotion, and its notes are warnings.
     pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        // The task is rejected if the mirror has changed since it was sent.
         self.check_current(task)?;
         let refresh_before_ms = self.refresh_before_ms();
         let mut pending = Pending::new();
         let mut report = MirrorReport::default();
+        // `is_active` means that the group still runs at the source, and `commits` are its offsets there.
         for Group { group_id: id, is_active, commits, .. } in &task.groups {
             let Some(local) = self.local_group(id) else {
                 pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
                 continue;
             };
 
+            // The group's committed offset in this cluster, for the commit's partition.
             let own =
                 |commit: &Commit| local.offsets.get(&(commit.topic.clone(), commit.partition)).map(|own| own.offset);
             // The offset here differs from the source's, in a topic in which the source's must win.
             let must_take = |commit: &Commit| fails_back(task, &commit.topic) && own(commit) != Some(commit.offset);
             let rewound = self.rewound_again(task, &local, commits);
-            // A group with members here takes no offset. At a failback, any other takes all of them.
+            // `taken` are committed here. For those in `kept`, this cluster keeps its own offset. A group with members
+            // here takes none. In a topic that fails back, any other group takes all of them.
             let (taken, kept): (Vec<_>, Vec<_>) = commits.iter().chain(&rewound).cloned().partition(|commit| {
                 let is_taken = fails_back(task, &commit.topic)
                     || local.takes(commit, *is_active, refresh_before_ms, self.rewound_ms(&commit.topic));
@@ -341,26 +350,27 @@ impl Mirrors {
             let mut overridden =
                 overridden.filter_map(|commit| Some((commit, self.client_offset(&local, commit)?.offset)));
             report.notes.extend(overridden.next().map(|(commit, before)| override_note("group", id, commit, before)));
-            // The commit of an open transaction would replace the source's offset after the switch.
+            // The commit of an open transaction would replace the source's offset after the promotion.
             if let Some((topic, _)) = local.pending.iter().find(|(topic, _)| fails_back(task, topic)) {
                 report.problems.push(open_transaction(id, topic).into());
             }
 
-            // A client's offset that is only refreshed or moved back keeps its flag. If it looked like a copy, an
-            // offset that the source lacks would block the promotion.
+            // A client's offset that is only refreshed or moved back keeps the flag that marks it as a client's. If it
+            // looked like a copy, an offset that the source lacks would block the promotion.
             let replaced = |commit: &Commit| {
                 self.client_offset(&local, commit).filter(|own| own.offset == commit.offset || rewound.contains(commit))
             };
             self.begin_commit(id, &taken, replaced, &mut pending);
 
-            // A reset here keeps the offsets from following a group that still runs at the source, so it is reported.
+            // An operator's reset in this cluster keeps the offsets from following a group that still runs at the
+            // source, so it is reported.
             let stays_reset = |commit: &&Commit| {
                 self.client_offset(&local, commit).is_some_and(|own| own.is_reset && own.offset != commit.offset)
             };
             let reset = kept.iter().find(stays_reset).filter(|_| *is_active);
             report.problems.extend(reset.map(|commit| super::resets::problem(id, &commit.topic)));
 
-            // Only a promotion reports the offsets that were kept.
+            // Only the final copy, which a promotion makes, reports the offsets that were kept.
             let kept = if task.kind == COMMIT_FINAL { kept } else { Vec::new() };
             // A missing offset compares as lower than any other.
             let behind = kept.iter().find(|commit| own(commit) < Some(commit.offset) || must_take(commit));
@@ -428,6 +438,8 @@ impl Mirrors {
             let commits: Vec<_> = outside.collect();
             let has_offsets = local.offsets.keys().any(|key| ranges.contains_key(key));
 
+            // `CLAMP` leaves a group with members alone. `REWIND` fails until they stop, if the group may have read
+            // truncated records.
             if !local.has_members {
                 // After a rewind, an offset loses its flag as a client's, so that it follows the source again.
                 let replaced = |commit: &Commit| self.client_offset(&local, commit).filter(|_| task.kind != REWIND);
@@ -457,15 +469,14 @@ impl Mirrors {
         pending.push((id.clone(), self.parts.groups.submit(id, self.offsets_partitions(), command)));
     }
 
-    /// The client's offset that this commit replaces. A refresh or a clamp must not turn it into a copy.
+    /// The offset here that this commit replaces, if a client has committed it since the topic joined the mirror.
     fn client_offset<'g>(&self, group: &'g LocalGroup, commit: &Commit) -> Option<&'g OffsetAndMetadata> {
         let own = group.offsets.get(&(commit.topic.clone(), commit.partition))?;
         is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own)
     }
 
     /// Submits the commits as a client outside the group. `replaced` returns the client's offset that a commit
-    /// replaces.
-    /// A commit that replaces a client's offset keeps its origin.
+    /// replaces, if the commit must keep that offset's flag (`LOCAL` or `RESET`).
     fn begin_commit<'g>(
         &self,
         group_id: &Str,
@@ -543,4 +554,27 @@ pub(super) async fn finish_commits(pending: Pending) -> Vec<Str> {
         problems.extend(error.map(|code| Str::from(format!("cannot update the offsets of group {id}: {code}"))));
     }
     problems
+}
+
+/// Chooses among a group's offsets, given by topic and commit time, and tells whether that offset may be a copy. One
+/// from before a failback rewound its topic cannot be a copy, so it is chosen only if all the others are as old.
+fn topic_to_report<'t>(
+    commit_times: impl Iterator<Item = (&'t Str, i64)>,
+    rewound_ms: impl Fn(&str) -> i64,
+) -> Option<(&'t Str, bool)> {
+    let judged: Vec<_> = commit_times.map(|(topic, commit_ms)| (topic, commit_ms > rewound_ms(topic))).collect();
+    judged.iter().find(|(_, may_be_copy)| *may_be_copy).or(judged.first()).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_offset_does_not_hide_a_later_one_that_may_be_a_copy() {
+        let old = Str::from("a");
+        let new = Str::from("b");
+        assert_eq!(topic_to_report([(&old, 5), (&new, 20)].into_iter(), |_| 10), Some((&new, true)));
+        assert_eq!(topic_to_report([(&old, 5), (&new, 10)].into_iter(), |_| 10), Some((&old, false)));
+    }
 }

@@ -34,7 +34,7 @@ use super::{Mirrors, Result};
 
 /// The topic in which `vltava apply` and the operator record the users whose passwords they have set.
 pub(super) const OWNERS_TOPIC: &str = "_vltava_owners";
-/// Limits the stored lists. A source with more users counts as one that cannot be asked.
+/// Limits the stored lists. A source with more users counts as one that does not list them.
 const MAX_USERS: usize = 10_000;
 
 /// In the owners' topic's state: set while [`SEEN`] is a complete list.
@@ -75,7 +75,7 @@ fn fingerprint(image: &ClusterImage, user: &Str) -> i64 {
     let first = ScramKey { user: user.clone(), mechanism: i8::MIN };
     let credentials = image.scram_credentials().iter_from(&first).take_while(|(key, _)| key.user == *user);
     let versions = credentials.flat_map(|(_, credential)| {
-        // A rotation keeps the salt, so only the old password's end shows it.
+        // A rotation keeps the salt, so it shows only in the time until which the old password is accepted.
         let end = credential.0.old_password_end_ms().into_iter().flat_map(i64::to_be_bytes);
         credential.0.salt.iter().copied().chain(end)
     });
@@ -163,9 +163,10 @@ impl Mirrors {
         let owners = view.topics.get(OWNERS_TOPIC).cloned();
         let local = local_users(&view.image);
         let mut update = MirrorUpdate::default();
+        // `has_owners` means that the source has the owners' topic.
         update.settings.extend(flag(view, OMITS_OWNERS, source.has_owners && owners.is_none()));
 
-        // Without either, no password can return, so the source is not queried.
+        // Without the owners' topic and without local users, no password can return, so the source is not queried.
         if owners.is_some() || !local.is_empty() {
             let at_source = read(source).await?;
             update.settings.extend(flag(view, IS_UNLISTED, at_source.is_none()));
@@ -213,6 +214,7 @@ impl Mirrors {
     /// A restore returns a topic that is not in the backup without its records, and raises its leader epoch by a step.
     fn has_restore_lost_owners(&self, image: &ClusterImage) -> bool {
         let Some(topic) = image.topic(OWNERS_TOPIC) else { return false };
+        // The leaders of this cluster use epochs from `first_epoch` on, and mirrored batches have lower ones.
         let first_epoch = image.mirrored_topic(OWNERS_TOPIC).unwrap_or_default().first_local_epoch();
         let restored_epoch = first_epoch.saturating_add(RESTORED_EPOCH_STEP);
         let lineage = Lineage::default().entries(image, &self.parts.cluster_id, OWNERS_TOPIC);
@@ -266,14 +268,15 @@ fn compare_local_users(view: &View, local: &BTreeSet<Str>, at_source: &SourceUse
     changes
 }
 
-/// The change of [`SEEN`], if one is needed.
-/// `at_source` is `None` if the source does not list its users.
+/// The update of `SEEN` and `IS_LISTED` in the state of the owners' topic, or `None` if they are up to date. `SEEN`
+/// lets `describe_passwords` report which passwords the source has. `at_source` is `None` if the source does not list
+/// its users.
 fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>) -> Option<mirror_update::Topic> {
     let is_switched = matches!(owners.stored.state(), TopicState::Stopping | TopicState::Stopped);
     let was_listed = !owners.stored.text(IS_LISTED).is_empty();
     let Some(at_source) = at_source else {
-        // The list becomes invalid. After the switch it stays, because the mirror's user may then lose its permissions
-        // at the source.
+        // Before the switch, the stored list becomes invalid. After the switch it stays, because the principal with
+        // which the mirror connects may then lose its permissions at the source.
         return (was_listed && !is_switched).then(|| owners.update(vec![removal(IS_LISTED)]));
     };
     // A list is not started after the switch, because it needs the fingerprints from before it.
@@ -284,9 +287,11 @@ fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>
     let before = seen(&owners.stored);
     let mut numbers = Vec::new();
     for (user, iterations) in at_source {
+        // The list has only the users with a SCRAM-SHA-512 credential.
         let Some(iterations) = *iterations else { continue };
         let name_hash = hash(user.as_str().bytes());
-        // A change in this cluster after the switch must keep showing, because it may follow a leak.
+        // After the switch, each fingerprint is frozen, and a user without one is left out. A password that is changed
+        // or deleted here from then on may have leaked, so its fingerprint must keep differing from the stored one.
         let fingerprint = match before.get(&name_hash) {
             _ if !is_switched => fingerprint(&view.image, user),
             Some(seen) => seen.fingerprint,
@@ -294,6 +299,7 @@ fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>
         };
         numbers.extend([name_hash, fingerprint, i64::from(iterations)]);
     }
+    // `offsets` and `replace_offsets` read and write any stored list of numbers.
     if was_listed && numbers == owners.stored.offsets(SEEN) {
         return None;
     }

@@ -59,8 +59,10 @@ impl Patterns {
         self.texts.iter().any(|text| *text == WILDCARD)
     }
 
-    /// The patterns that match none of these names. The wildcard cannot be misspelled, so it is left out.
+    /// The patterns that match none of these names, and so may be misspelled. The wildcard cannot be, so it is left
+    /// out.
     pub(super) fn unmatched<'n>(&self, names: impl Iterator<Item = &'n Str>) -> std::vec::IntoIter<Str> {
+        // A pattern has the same index in `texts` and in `set`.
         let mut left: Vec<usize> = (0..self.texts.len()).filter(|index| self.texts[*index] != WILDCARD).collect();
         for name in names {
             if left.is_empty() {

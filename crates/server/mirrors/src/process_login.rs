@@ -1,7 +1,7 @@
 //! Limits where a mirror may authenticate with the broker's AWS role or with a keytab on the broker.
 //!
-//! The source receives a token that it can present elsewhere, so the operator must have listed it. The brokers that a
-//! listed source advertises are trusted with it.
+//! The source (the cluster that a mirror copies) receives a token that it can present elsewhere, so the operator must
+//! have listed it. The brokers that a listed source advertises are trusted with it.
 
 use metadata::image::Configs;
 use vltava_client::config::ProcessLogin;
@@ -9,8 +9,10 @@ use vltava_client::config::ProcessLogin;
 use super::settings::{ALLOWED_LOCATIONS, is_client_key};
 use super::{Result, invalid};
 
-/// `allowed` has the files and addresses that the operator has listed. This reads no file.
+/// Checks the mirror's configuration `stored`. `allowed` has the files and addresses that the operator has listed in
+/// the broker key `ALLOWED_LOCATIONS`. This reads no file.
 pub(super) fn check(stored: &Configs, allowed: &[String]) -> Result<()> {
+    // The client keys are those for the connection to the source, as opposed to the mirror's own settings.
     let pairs = stored.iter().filter(|(key, _)| is_client_key(key)).map(|(key, value)| (key.as_str(), value.as_str()));
     // `None` means that the settings use no credentials of the broker's process.
     let Some(login) = ProcessLogin::of(pairs) else { return Ok(()) };
@@ -25,6 +27,7 @@ pub(super) fn check(stored: &Configs, allowed: &[String]) -> Result<()> {
             "the keytab or ticket cache is not allowed: add its path to {ALLOWED_LOCATIONS} on every broker"
         )));
     }
+    // Each bootstrap server must be listed, as `host:port` or as `host`.
     match login.unlisted_server(allowed) {
         Some(server) => Err(invalid(format!(
             "the mirror would send credentials of this broker to {server}: add that address to {ALLOWED_LOCATIONS} on \

@@ -30,8 +30,7 @@ use super::{
 /// How long one request waits for the topics to become writable.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
-/// The topics of a request.
-/// `None` selects all topics of the mirror.
+/// The topics of a request. `None` selects all topics of the mirror.
 pub(super) struct Selection(Option<Patterns>);
 
 impl Selection {
@@ -72,6 +71,8 @@ impl Selection {
 impl Mirrors {
     /// Switches the selected topics, and waits briefly until they are writable. A repeated request continues the wait.
     /// `is_planned` is true for a promotion, which needs the source, and false for a failover or a rehearsal.
+    /// The response's `blockers` are the reasons why the switch has not started or finished, and its `notes` are
+    /// warnings.
     pub(super) async fn switch(
         &self,
         mut view: View,
@@ -83,16 +84,19 @@ impl Mirrors {
         let mut response = MirrorResponse::default();
         // A switch of all topics also stops the mirror, so that it adds no further ones.
         let stops_mirror = selection.0.is_none() && view.state() != STOPPED;
+        // This turns false if a failover's last attempt to reach the source fails, which spares a second attempt below.
         let mut source_may_respond = true;
 
         let is_rehearsal = Action::of(request) == Some(Action::Rehearse);
         if is_rehearsal {
+            // Only a topic that is being copied can rejoin the mirror afterwards.
             selection.pending(&view).iter().try_for_each(rejoin::check_rehearsable)?;
         } else {
             response.notes.extend(self.end_rehearsal(&mut view, &selection, request).await?);
         }
 
         if stops_mirror || !selection.pending(&view).is_empty() {
+            // The status is what the brokers report about their replicas, with the source's end offsets.
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
                 None => {
@@ -123,16 +127,19 @@ impl Mirrors {
             }
             // These notes say why the mirror cannot tell which users the source has deleted.
             response.notes.extend(passwords::doubts(&view));
-            // A promotion has checked these things. A failover can only warn about deleted users, unchecked compaction
-            // gaps, and groups whose offsets were changed here.
+            // A promotion has checked these things. A failover can only warn: of users that the source has deleted, of
+            // compacted partitions that may have missed a tombstone, and of groups whose offsets were changed here.
             if !is_planned {
+                // The texts leave out the advice to alter the mirror, which a stopped mirror does not allow.
                 let may_alter = false;
                 response.notes.extend(leftovers::deleted_users(&view, may_alter));
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
+                // `gather` sends a task to all brokers. For `RESETS`, they name the groups that were reset here.
                 response
                     .notes
                     .extend(self.gather(&view, &task(&view, RESETS, names_of(&selection.pending(&view)))).await.notes);
             }
+            // These notes name the applications' state and the ACLs that the mirror has not copied.
             response.notes.extend(super::not_carried::notes(&view, &selection.pending(&view), is_planned));
             if !self.parts.logs.settings.get_str("authorizer.class.name").is_empty() {
                 response.notes.push(acls::not_carried(&view));
@@ -153,8 +160,8 @@ impl Mirrors {
                     topic.entries.insert(0, entry(rejoin::REHEARSAL, true));
                 }
             } else if !stops_mirror {
-                // The mirror continues, so it remembers the switched topics. It must not add one again after its
-                // deletion.
+                // The mirror continues, so it remembers the switched topics. It must not add one again that is deleted
+                // here later.
                 update.settings.extend(selection.pending(&view).iter().map(super::switched::entry_for));
             }
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
@@ -178,7 +185,8 @@ impl Mirrors {
             }
         }
 
-        // A broker reports only when it has the same metadata, and so accepts writes.
+        // A broker responds to the status request only once it has this view's metadata, so its response also shows
+        // that it accepts writes. A broker's error is therefore a blocker.
         let view = self.view(&view.name);
         response.notes.extend(selection.omissions(&view));
         response.notes.extend(cleanup::suspension_warning(&view));
@@ -190,6 +198,7 @@ impl Mirrors {
             );
         } else if let Some(source) = &mut source {
             // Nothing fences the source, so a producer may have written after the last check.
+            // After an error no end offset is known, which the note below reports.
             let topics = source.metadata(Some(&names)).await.unwrap_or_default();
             let ends = source.end_offsets(&same_topics(&view, &topics)).await;
             let mut keys = names.iter().filter_map(|name| view.topics.get(name)).flat_map(LocalTopic::keys);
@@ -254,6 +263,7 @@ impl Mirrors {
             let described = describe_topic(topic, "", status);
             let ends: Vec<Offset> = described.partitions.iter().map(|partition| partition.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
+            // `divergence` has, by partition, the offset from which the source may have other records than the copy.
             entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
             // The fingerprints of the source's groups serve only to follow their deletion, which ends here.
             entries.extend(topic.replace_offsets(key::GROUPS, &[]));
@@ -292,6 +302,8 @@ impl Mirrors {
         // `listed` keeps all topics of the mirror, and `topics` only those of this request.
         let listed = topics.clone();
         topics.retain(|name, _| selection.includes(name));
+        // The source's topics, configs, ACLs and list of users are followed once more. The topics and patterns that the
+        // mirror does not copy are stored, so that the notes of the switch can name them.
         let includes_acls = true;
         let problems = self.follow_source(source, view, &topics, includes_acls).await?;
         Box::pin(self.follow_users(source, view)).await?;
@@ -353,24 +365,29 @@ impl Mirrors {
             }
         }
 
-        // Also while other reasons remain, so that a dry run names these before the applications stop.
+        // A dry run checks this even if there are other blockers, so that it names these before the applications stop.
         if request.dry_run || response.blockers.is_empty() {
             let mut left = leftovers::topics(source, view, &listed);
             left.retain(|name| selection.includes(name));
             Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
         }
 
-        // A failback replaces offsets, so it does that only after the checks that can need a person.
+        // `returning` are the topics that fail back. The source's group offsets replace all others in them, so that
+        // happens only after the checks that may need an operator.
         let mut returning = failback::returning_topics(source, view, &self.parts.cluster_id).await?;
         returning.retain(|name| topics.contains_key(name));
+        // This copies the share groups' offsets and the groups' configs, and adds a blocker for an active share group.
         Box::pin(self.finish_group_state(source, view, &found, &returning, request.dry_run, response)).await?;
         if response.blockers.is_empty() && !request.dry_run {
+            // For `COMMIT_FINAL`, the group coordinators commit the source's offsets, and report those that they do not
+            // take.
             let copied = self.copy_offsets(view, COMMIT_FINAL, &returning, found.groups.clone()).await?;
             response.notes.extend(copied.notes);
             response.blockers.extend(copied.problems);
             response.blockers.extend(self.flush(view, &pending, &ends).await);
             // A consumer that assigns its own partitions is no member of its group. Only a second read of the offsets
-            // shows that it still runs.
+            // shows that it still runs. It is a final read like the first one, so it accepts no offset that an open
+            // transaction may still change.
             let is_final = true;
             if source_groups::read(source, &ends, is_final).await.groups != found.groups
                 || source.end_offsets(&topics).await != ends
@@ -442,6 +459,7 @@ impl Mirrors {
         }
 
         if response.blockers.is_empty() {
+            // For `COMPARE`, the group coordinators commit nothing, and only report such offsets.
             let compared = self.copy_offsets(view, COMPARE, &names_of(topics), local).await?;
             response.notes.extend(compared.notes);
             response.blockers.extend(compared.problems);
@@ -453,6 +471,7 @@ impl Mirrors {
     /// Returns a blocker for the first partition that is not durable up to its end offset at the source.
     async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
         let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
+        // After `FLUSH`, `committed_end` is the leader's log end offset if its whole log is durable, and otherwise -1.
         let (key, _) = ends
             .iter()
             .find(|(key, end)| flushed.leaders.get(*key).is_none_or(|leader| leader.committed_end != **end))?;

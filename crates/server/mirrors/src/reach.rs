@@ -1,5 +1,5 @@
-//! Finds out whether other brokers reach a source that this broker does not. If they do, the source is not gone, and a
-//! failover would be the wrong remedy.
+//! Finds out whether other brokers reach a mirror's source, the cluster from which it copies topics, while this broker
+//! does not. If they do, the source is not gone, and a failover would be the wrong remedy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,23 @@ use super::view::{ACTIVE, View};
 use super::watch::About;
 use super::{Mirrors, Result, Running, source, unavailable};
 
-/// The task that requests the source's metadata. Earlier versions reject it.
+/// The kind of task with which one broker has another request the source's metadata. Earlier versions reject it.
 pub(super) const REACH: &str = "reach";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
-/// The result is known before `mirror-stalled` is announced.
+/// Short enough that the result is known before the condition `mirror-stalled` is announced.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// While the source is down, each broker asks the others.
+/// The maximum number of brokers that one broker queries. While the source is down, every broker sends such queries.
 const MAX_WITNESSES: usize = 4;
 
 /// While this broker does not reach the source, keeps `running.witnesses` up to date: some other brokers that do.
+/// `watch.rs` names them in the problem that it reports. `running` is one mirror's state in this broker's memory.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     loop {
         tasks::sleep(CHECK_INTERVAL).await;
+        // The view is the mirror's state in the cluster's metadata. A mirror that is not active, such as a paused one,
+        // needs no witnesses.
         let view = misses_source(&running).then(|| mirrors.view(&running.name));
         let Some(view) = view.filter(|view| view.state() == ACTIVE) else {
             running.witnesses.lock().clear();
@@ -54,6 +57,7 @@ pub(super) fn cut_off_partitions(running: &Running) -> Vec<String> {
     let mut names = Vec::new();
     for ((topic, number), (_, progress)) in running.progress.lock().iter() {
         let progress = progress.lock();
+        // A partition that has failed has stopped copying. One with only an error is still being retried.
         let is_stalled = !progress.has_failed && !progress.error.is_empty();
         if is_stalled && (progress.is_source_down || source::is_unreachable(&progress.error)) {
             names.push(format!("{topic}-{number}"));
@@ -76,6 +80,7 @@ impl Mirrors {
     /// Performs [`REACH`].
     pub(super) async fn reach_source(&self, mirror: &str) -> Result<()> {
         let mut source = self.source(mirror, &self.view(mirror).stored)?;
+        // The empty list requests no topics, because only the response itself matters.
         let response = tasks::timeout(TIMEOUT, source.metadata(Some(&[]))).await;
         response.ok_or_else(|| unavailable("the source does not respond"))?.map(drop)
     }

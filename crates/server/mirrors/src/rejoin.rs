@@ -28,7 +28,7 @@ pub(super) const REHEARSAL: &str = "rehearsal";
 pub(super) const START_OFFSETS: &str = "start.offsets";
 /// The key of the log end offsets up to which a rewind saves nothing, by partition.
 pub(super) const DISCARDED_ENDS: &str = "discarded.ends";
-/// The starts of the keys that describe the copied records, and so remain true.
+/// The prefixes of the keys that describe the copied records, and so remain true.
 const KEPT_KEYS: [&str; 3] = ["gaps.", "skipped", "tombstones."];
 
 /// Whether the topic was switched in a rehearsal that has not ended.
@@ -89,8 +89,9 @@ pub(super) struct FormerCopy {
 }
 
 impl FormerCopy {
-    /// Returns the topic if it was switched from this very topic of this source, and has not diverged from it. `status`
-    /// has the reports of the leaders here, and `source_starts` the source's log start offsets.
+    /// Returns the topic if it was switched from this very topic of this source, and has not diverged from it. A copy
+    /// has diverged if the source may have other records at its offsets. `view` is the mirror's state in this cluster's
+    /// metadata, `status` has the reports of the leaders here, and `source_starts` the source's log start offsets.
     pub(super) fn find(
         view: &View,
         name: &Str,
@@ -98,29 +99,34 @@ impl FormerCopy {
         status: &Gathered,
         source_starts: &BTreeMap<Key, Offset>,
     ) -> Option<FormerCopy> {
+        // `check_identity` fails unless the source still has the topic that was copied. `DIVERGED_AT` is -1 for each
+        // partition that has not diverged.
         let stored = view.image.mirrored_topic(name).filter(|stored| {
             stored.state() == TopicState::Stopped
                 && stored.text(key::SOURCE_CLUSTER) == source.cluster_id.as_str()
                 && check_identity(topics.get(name), stored.source_topic_id()).is_ok()
                 && stored.offsets(key::DIVERGED_AT).iter().all(|offset| *offset < 0)
         })?;
-        // By partition, as of the switch: the end of the copied records, the aborted transactions, and the log start.
+        // By partition, as of the switch: the end of the copied records, the number of transactions that the switch has
+        // aborted, and the log start offset.
         let [ends, aborted, starts] = [key::COMMON_ENDS, key::ABORTED, START_OFFSETS].map(|key| stored.offsets(key));
         let topic = LocalTopic { image: view.image.topic(name)?.clone(), stored };
         let mut copy = FormerCopy { topic, written: 0, log_ends: Vec::new(), lacks_start: false };
 
         for (index, key) in copy.topic.keys().into_iter().enumerate() {
+            // A partition whose leader has not reported counts as empty.
             let (log_start, log_end) =
                 status.leaders.get(&key).map_or((0, 0), |leader| (leader.log_start_offset, leader.log_end_offset));
             let end = ends.get(index).copied().unwrap_or(0);
             // A switch appends one marker for each transaction that it aborts, and a last one that resets the
-            // producers.
+            // producers. None are counted for a partition that had no records.
             let markers = if end > 0 { aborted.get(index).unwrap_or(&0) + 1 } else { 0 };
             // The log may start where it did at the switch, or where the source's does now. Earlier versions stored no
             // start offsets, and any start up to the end of the copied records is then accepted.
             let allowed_start =
                 starts.get(index).map_or(end, |start| *start.max(source_starts.get(&key).unwrap_or(&0)));
             copy.written += (log_end - end - markers).max(0);
+            // Only the deletion of copied records counts, so the allowed start is at most their end.
             copy.lacks_start |= log_start > allowed_start.min(end);
             copy.log_ends.push(log_end);
         }
@@ -152,6 +158,7 @@ impl FormerCopy {
         // The rewind saves nothing that a rehearsal wrote, and nothing if it removes only the switch's markers.
         if is_rehearsal(stored) {
             entries.extend(offset_entries(DISCARDED_ENDS, &vec![Offset::MAX; self.log_ends.len()]));
+            // After the rewind, the coordinator needs these times to discard the groups' progress in the rehearsal.
             let times = [REHEARSAL_MS, REWOUND_MS].into_iter().filter(|name| stored.number(name) >= 0);
             entries.extend(times.map(|name| entry(name, stored.number(name))));
         } else if self.written == 0 {
@@ -160,13 +167,15 @@ impl FormerCopy {
         // These entries go first, because the topic's new state must not become visible without them.
         update.entries.splice(0..0, entries);
 
-        // The copy was complete up to the time of the switch minus its lag. If the lag is unknown, nothing is assumed.
+        // For a stopped topic, `COMPLETE_MS` is the time of the switch. The copy was complete up to that time minus its
+        // lag. If the lag is unknown, nothing is assumed.
         let lag_ms = stored.number(key::LAG_MS);
         update
             .entries
             .push(entry(key::COMPLETE_MS, if lag_ms < 0 { 0 } else { stored.number(key::COMPLETE_MS) - lag_ms }));
 
-        // A config that was changed here stays, and one that the source has removed goes.
+        // A config that was changed here stays, and one that the source has removed goes. The entries under
+        // `COPIED_PREFIX` have the values that were last seen at the source, so a config that differs was changed here.
         let resource = ConfigResource::topic(&update.name);
         let is_copy = |name: &str| {
             view.image.config(&resource, name) == stored.entries().get(format!("{}{name}", key::COPIED_PREFIX).as_str())

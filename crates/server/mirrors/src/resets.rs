@@ -1,5 +1,6 @@
 //! An operator's reset of a group in this cluster stays, also while the group has members at the source. The group's
-//! offsets then grow stale, so the mirror reports it, and a failover names it.
+//! offsets then grow stale, so the mirror reports it, and a failover names it. A *mirror* copies topics and their
+//! groups' offsets from a source cluster into this one.
 //!
 //! A failover also names a group that has consumed here and has no members now. The mirror cannot tell an application
 //! that has moved early from a test with the same group id, after which the application would skip records.
@@ -11,10 +12,10 @@ use super::offsets::is_reset;
 
 /// The task that reports a note for each group that was reset in the topics.
 pub(super) const RESETS: &str = "resets";
-/// The notes of one broker.
+/// The maximum number of notes of one broker.
 const MAX_NOTES: usize = 20;
 
-/// For a group that still runs at the source.
+/// The problem of a group that was reset here and still has members at the source.
 pub(super) fn problem(id: &str, topic: &str) -> Str {
     format!(
         "group {id} was reset here, so its offsets of {topic} no longer follow its members at the source: to copy them \
@@ -24,8 +25,8 @@ pub(super) fn problem(id: &str, topic: &str) -> Str {
 }
 
 impl Mirrors {
-    /// The notes that name such groups in a failover.
-    /// For the groups whose coordinator is on this broker. `topics` are in order.
+    /// The notes of a failover for the groups that were reset or have consumed here, and whose coordinator is on this
+    /// broker. `topics` are sorted.
     pub(super) fn describe_resets(&self, topics: &[Str]) -> Vec<Str> {
         let notes = self.group_ids().into_iter().filter_map(|id| {
             if let Some(topic) = self.reset_topic(&id, topics) {
@@ -42,22 +43,27 @@ impl Mirrors {
         notes.take(MAX_NOTES).map(Str::from).collect()
     }
 
-    /// One of `topics` in which an operator has reset the offsets of this consumer group or share group.
+    /// One of `topics`, which are sorted, in which an operator has reset the offsets of this consumer group or share
+    /// group.
     fn reset_topic(&self, id: &Str, topics: &[Str]) -> Option<Str> {
         let image = self.image();
         let mut found = Vec::new();
-        // The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`).
+        // The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`). It is not
+        // called if the coordinator is on another broker or still loading.
         self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
             let offsets = ledger.committed_offsets(soft, id);
-            // Only a reset since the topic joined the mirror counts, and `rewound_ms` is that time.
+            // `own` is the offset in this cluster. Its flag marks a commit from outside the group, which is taken for a
+            // reset. The function `is_reset` also requires it to be later than `rewound_ms`, the time when the topic
+            // joined the mirror.
             let reset = offsets.filter(|(topic, _, own)| own.is_reset && is_reset(own, self.rewound_ms(topic)));
             found.extend(reset.map(|(topic, ..)| topic.clone()));
 
             let Some(group) = ledger.share_group(id) else { return };
+            // These are the numbers of the partitions for which the share group has state.
             for (topic_id, numbers) in group.initialized() {
                 let Some(topic) = image.topic_by_id(*topic_id) else { continue };
-                // A share group's copied offsets belong to one generation, which changes when the topic joins a mirror
-                // again.
+                // The group stores the copied start offsets, and the marks of resets, under the time when the topic
+                // joined the mirror. So a reset from before it last joined does not count.
                 let generation = self.rewound_ms(&topic.name);
                 let was_reset = numbers.iter().any(|number| group.was_reset(*topic_id, *number, generation));
                 if was_reset {

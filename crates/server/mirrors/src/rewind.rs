@@ -16,6 +16,7 @@ use super::rejoin::DISCARDED_ENDS;
 
 /// Has this replica still to truncate or to save records for the current failback?
 pub(super) fn awaits_rewind(partition: &Partition) -> bool {
+    // `with` locks the replica's mirror state, and returns `None` if the topic has had no mirror.
     Mirrored::of(partition).with(|state| state.awaits_rewind(partition.number())) == Some(true)
 }
 
@@ -28,7 +29,8 @@ pub(super) fn finished_store_step(partition: &Partition) -> Option<StoreStep> {
 }
 
 /// Truncates for a failback, if one is in progress. Every replica does that by itself, before it takes its role in the
-/// new leader epoch.
+/// new leader epoch. The removed records are saved in `directory`. `set_rewound` records whether this replica is done,
+/// for `awaits_rewind`.
 pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     let mirrored = Mirrored::of(partition);
     let Some(Rewind { common_end, target }) = mirrored.with(|state| state.rewind(partition.number())).flatten() else {
@@ -40,20 +42,22 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     // An earlier attempt may have ended between the truncation and the copy of a split transaction.
     let is_unfinished = common_end > 0 && partition.log_end() == common_end && awaits_rewind(partition);
     if partition.log_end() > target {
-        // A log is never truncated during a term, which is an unbroken period in which this broker leads.
+        // A log is never truncated while this broker leads, so the replica first becomes a follower without a leader.
         partition.become_follower(NO_NODE, partition.leader_epoch());
     } else if !is_unfinished {
         mirrored.with(|state| state.set_rewound(true));
         return;
     }
 
-    // The gate keeps appends out. `DISCARDED_ENDS` has the offsets up to which nothing is worth saving.
+    // The gate is a lock that keeps appends out. The key `DISCARDED_ENDS` of the topic's mirror state has, by
+    // partition, the offset up to which nothing is worth saving.
     let _gate = partition.lock_write_gate();
     let discarded_ends =
         mirrored.with(|state| state.read_only_topic().map(|stored| stored.offsets(DISCARDED_ENDS))).flatten();
     let discarded_end = discarded_ends.and_then(|ends| ends.get(partition.number() as usize).copied());
     let truncated = if discarded_end.is_some_and(|end| partition.log_end() <= end) {
-        // The log ends with the markers of a switch, or with the writes of a rehearsal.
+        // The records to remove are only the markers that the switch wrote when it made the topic writable, or the
+        // writes of a rehearsal, which is a trial switch.
         truncate_for_failback(partition, directory, target).map(|()| true)
     } else {
         save_and_truncate(partition, directory, common_end, target)
@@ -108,6 +112,8 @@ fn save_from(
     let from = offset.max(partition.log_start());
     let log_end = partition.log_end();
     if from < log_end {
+        // The last argument is the reason for the copy: these records were committed. `omitted_bytes` counts what the
+        // copy lacks.
         let (copy, omitted_bytes) = directory.keep_copy(partition.log(), from, Truncation::Committed)?;
         if omitted_bytes > 0 {
             tracing::error!(%partition, copy = %copy.display(), omitted_bytes,
@@ -135,6 +141,7 @@ fn truncate_for_failback(
     target: Offset,
 ) -> Result<(), StorageError> {
     let truncated = partition.log().truncate_to(target);
+    // This only marks the checkpoint files as outdated. `checkpoint_truncation` below writes them.
     partition.note_truncation(directory);
     // The file `vltava-run` lists the log's segments, so that a start detects missing ones. It must follow the change.
     partition.log().record_end();

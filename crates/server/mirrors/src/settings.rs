@@ -17,9 +17,9 @@ use super::{Result, invalid};
 pub(super) const DEFAULT_SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(super) const ALLOWED_LOCATIONS: &str = "vltava.mirror.allowed.locations";
-/// The principals whose ACLs may differ from the source's on the way back.
+/// The principals whose ACLs may differ from the source's in a failback.
 pub(super) const LOCAL_PRINCIPALS: &str = "local.principals";
-/// The start of the keys in which the coordinator stores what it has found. They are no settings.
+/// The prefix of the keys in which the coordinator stores what it has found. They are no settings.
 pub(super) const STATE_PREFIX: &str = "state.";
 
 /// The mirror's own keys with their defaults. All others are the client's.
@@ -52,20 +52,27 @@ pub(super) struct MirrorSettings {
     /// Included and excluded names.
     topics: [Patterns; 2],
     groups: [Patterns; 2],
+    /// The Schema Registry's topic, which is copied even if `topics.include` does not match it.
     schemas_topic: Str,
+    /// Further topic configs that the mirror does not copy.
     pub(super) excluded_configs: Patterns,
     pub(super) copies_acls: bool,
     pub(super) local_principals: Patterns,
+    /// -1 stands for the source's, but at least 3, and at most the number of brokers here.
     pub(super) replication_factor: i16,
     /// For each broker; 0 is unlimited.
     pub(super) bytes_per_second: i64,
+    /// How often the mirror copies new topics, configs and group offsets.
     pub(super) sync_interval: Duration,
+    /// Whether the records that the source deletes from the start of a log are deleted here too.
     pub(super) follows_log_start: bool,
+    /// Whether a compacted topic is still copied when the mirror may have missed tombstones.
     pub(super) allows_compaction_gaps: bool,
 }
 
 impl MirrorSettings {
-    /// `allowed` are the files and URLs that this broker lets a mirror use.
+    /// Parses and validates the `stored` keys of the mirror `name`. `allowed` are the files and URLs that this broker
+    /// lets a mirror use.
     pub(super) fn parse(name: &str, stored: &Configs, allowed: &[String]) -> Result<MirrorSettings> {
         let text = |key: &str| {
             let default = KEYS.iter().find(|(name, _)| *name == key).map_or("", |(_, default)| *default);
@@ -121,7 +128,7 @@ impl MirrorSettings {
         included.chain(excluded).collect()
     }
 
-    /// The same for the groups that the mirror selects.
+    /// The patterns of `groups.include` that match none of these ids, with that key.
     pub(super) fn unmatched_groups(&self, ids: &BTreeSet<Str>) -> Vec<(&'static str, Str)> {
         self.groups[0].unmatched(ids.iter()).map(|pattern| ("groups.include", pattern)).collect()
     }
@@ -152,6 +159,7 @@ fn client_config(name: &str, stored: &Configs, last: Option<(&str, &str)>) -> Re
 
 /// A request must not make the broker read a file or call a URL that its operator has not listed (CVE-2025-27817).
 fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
+    // This checks the files and hosts of an OAUTHBEARER login.
     super::token_login::check(client, stored, allowed)?;
     let mut used = vec![
         ("ssl.truststore.location", client.ssl_truststore_location.clone()),
@@ -183,8 +191,8 @@ pub(super) fn is_client_key(name: &str) -> bool {
     !is_state_key(name) && KEYS.iter().all(|(key, _)| *key != name) && list_change(name).is_none()
 }
 
-/// `topics.exclude+` adds patterns to a list, and `topics.exclude-` removes them. Returns the key and whether it adds.
-/// The key comes with its default. `None` means that the name is no such change.
+/// `topics.exclude+` adds patterns to a list, and `topics.exclude-` removes them. Returns the list's entry of `KEYS`
+/// and whether the change adds, or `None` if the name is no such change.
 fn list_change(name: &str) -> Option<(&'static (&'static str, &'static str), bool)> {
     let is_list = |key: &&str| key.ends_with(".include") || key.ends_with(".exclude") || *key == LOCAL_PRINCIPALS;
     let key = name.strip_suffix(['+', '-']).filter(is_list)?;

@@ -52,17 +52,18 @@ struct Outcome {
 pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32), Offset>) -> Option<ShareCommand> {
     let mut carried = CarriedOffsets::new();
     for (&(id, number), &offset) in offsets {
+        // `read_only_topic` returns the stored mirror state of a topic that is being mirrored.
         let Some(stored) = image.topic_by_id(id).and_then(|topic| image.read_only_topic(&topic.name)) else { continue };
         let topic = carried.entry(id).or_default();
+        // The generation is the time at which the topic finished rewinding for this mirror.
         topic.generation = stored.number(REWOUND_MS);
         topic.offsets.insert(number, offset.max(0));
     }
     (!carried.is_empty()).then_some(ShareCommand::CarryOffsets(carried))
 }
 
-/// Adds the start offsets that were read but not released. Without any, a group would start at the end after a
-/// failover.
-/// An offset is released once the copy has its records and dead letters. The others are marked with `WAITING`.
+/// Adds the start offsets that were read but not released, marked with `WAITING`. An offset is released once the copy
+/// has its records and dead letters. Without any offset, a group would start at the end after a failover.
 pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
     let read: BTreeMap<&Str, &Group> = read.iter().map(|group| (&group.group_id, group)).collect();
     for group in released {
@@ -157,6 +158,7 @@ fn takes(source: Offset, is_active_at_source: bool, own: Option<Offset>, copied:
 
 impl Mirrors {
     /// Sends the source's start offsets to the groups' coordinators. `returning` are the topics that fail back.
+    /// `kind` is the task that the coordinators do with them: `CARRY` or `CARRY_FINAL`.
     pub(super) async fn copy_share_offsets(
         &self,
         view: &mut View,
@@ -244,8 +246,7 @@ impl Mirrors {
     }
 
     /// Deletes a group's start offsets in the task's topics in which the source has none, and then the group if it is
-    /// empty.
-    /// What a consumer or an operator has changed here stays.
+    /// empty. What a consumer or an operator has changed here stays, and so does everything of a group with members.
     async fn delete_copied_share(&self, task: &MirrorTask, source: &Group) -> std::result::Result<(), ErrorCode> {
         let id = &source.group_id;
         let local = self.local_share_group(id)?;
@@ -281,6 +282,7 @@ impl Mirrors {
     }
 
     /// Decides for each partition whether the group takes the source's start offset, and stores those that it takes.
+    /// `source` is the group in the source cluster, and its `commits` are start offsets. "Here" is this cluster.
     async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Outcome, ErrorCode> {
         let id = &source.group_id;
         let image = self.image();
@@ -290,6 +292,8 @@ impl Mirrors {
         let mut taken = CarriedOffsets::new();
         let mut outcome = Outcome::default();
         for commit in &source.commits {
+            // A topic that has been deleted or is no longer mirrored is skipped. `stored` is the mirror's state of the
+            // topic, and the time at which the topic was last rewound for a mirror serves as its generation.
             let Some((topic_id, stored)) = image.topic_id(&commit.topic).zip(image.read_only_topic(&commit.topic))
             else {
                 continue;
@@ -298,11 +302,16 @@ impl Mirrors {
             // `own` is the group's start offset here, and `copied` the one that it last took from the source.
             let own = own_offsets.get(&(topic_id, commit.partition)).copied();
             let copied = local.carried_offset(topic_id, commit.partition, generation);
+            // An operator has reset the start offset here since it was carried. Only a failback replaces such an
+            // offset.
             let was_reset = local.was_reset(topic_id, commit.partition, generation);
 
             let mut offset = commit.offset;
-            // A waiting offset cannot be taken yet. The group keeps an earlier copy, or an offset that skips nothing.
+            // A waiting offset cannot be taken yet, because this cluster still lacks records that precede it. The group
+            // keeps an earlier copy, or an own offset that is not beyond the source's and so skips nothing.
             if commit.metadata == WAITING {
+                // The group is incomplete until its first real copy, unless it has been reset or is at the source's
+                // offset already. A copied offset of 0 may only be the placeholder from below, so it does not count.
                 outcome.is_incomplete |= !was_reset && copied.unwrap_or(0) == 0 && own.unwrap_or(0) != offset;
                 if copied.is_some() || own.is_some_and(|own| (0..=offset).contains(&own)) {
                     continue;
@@ -311,12 +320,16 @@ impl Mirrors {
                 offset = 0;
             }
 
-            // Members here are an obstacle only if they could skip records, or repeat them after a promotion.
+            // While the group has members here, a change is attempted only if they could otherwise skip records before
+            // the first copy, or repeat records after a promotion. The coordinator then rejects it with
+            // NON_EMPTY_GROUP, which the caller reports to the operator.
             let is_due = local.members.is_empty()
                 || (copied.is_none() && own != Some(offset))
                 || (task.kind == CARRY_FINAL && own < Some(offset));
             let is_taken = is_due && !was_reset && takes(offset, source.is_active, own, copied);
-            // In the last copy before a topic fails back, the source's offset replaces any other.
+            // In the last copy before a topic fails back, the source's offset replaces any other. An offset here may
+            // date from before the log was truncated for the mirror, and cannot be told from progress in the new
+            // records.
             let is_overridden = !is_taken && fails_back(task, &commit.topic) && own != Some(offset);
             if let Some(before) = own.filter(|_| is_overridden) {
                 outcome.note.get_or_insert_with(|| override_note("share group", id, commit, before));
@@ -334,7 +347,7 @@ impl Mirrors {
         if taken.is_empty() {
             return Ok(outcome);
         }
-        // A switch may have begun during the read.
+        // This fails if the mirror has changed since the task was sent, as when a switch began during the read.
         self.check_current(task).map_err(|error| error.code)?;
         self.change_share_group(id, ShareCommand::CarryOffsets(taken)).await.map(|()| outcome)
     }

@@ -16,7 +16,7 @@ use super::{Key, Result, unavailable};
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
-/// In the message of every missing permission.
+/// The text by which the message of a missing permission is recognized.
 pub(super) const GRANT: &str = "grant the mirror's principal";
 
 /// The source's topics by name, including those with an error.
@@ -35,9 +35,9 @@ pub(super) struct Source {
     pub(super) any: Address,
     /// The patterns that matched none of its topics when they were last listed, with their keys.
     pub(super) unmatched: Vec<(&'static str, Str)>,
-    /// Whether it had the owners' topic when its topics were last listed.
+    /// Whether the source had the topic `_vltava_owners` when its topics were last listed.
     pub(super) has_owners: bool,
-    /// See [`super::configs::take_warnings`].
+    /// The warnings about topic configs that have not been reported yet, each with the first topic that has it.
     pub(super) config_warnings: BTreeMap<String, Str>,
 }
 
@@ -154,8 +154,11 @@ impl Source {
         Ok(response)
     }
 
-    /// Describes these topics, or all, and learns the brokers. INCONSISTENT_CLUSTER_ID means that no broker of the
-    /// source has responded, and that every bootstrap address belongs to another cluster.
+    /// Describes these topics, or all with `None`, and updates `brokers` and `any`. It tries the known brokers and the
+    /// bootstrap servers in rotation until one responds.
+    ///
+    /// If none does, the error is the one that helps the operator most. Its code is INCONSISTENT_CLUSTER_ID only if
+    /// every bootstrap address belongs to another cluster.
     pub(super) async fn metadata(&mut self, names: Option<&[Str]>) -> Result<SourceTopics> {
         let mut addresses: Vec<Address> = self.brokers.values().cloned().collect();
         let mut bootstrap =
@@ -174,11 +177,13 @@ impl Source {
                     let brokers = response.brokers.iter();
                     self.brokers = brokers
                         .map(|broker| {
+                            // `detached` copies the name, so that it does not keep the response's buffer allocated.
                             (broker.node_id, Address { host: broker.host.detached(), port: broker.port as u16 })
                         })
                         .collect();
                     // Connections to brokers that had left the cluster before this request are closed.
                     self.idle.retain(|address, _| addresses.contains(address));
+                    // A topic has no name only in the response to a request by topic id, which this is not.
                     return Ok(response
                         .topics
                         .into_iter()
@@ -186,12 +191,13 @@ impl Source {
                         .collect());
                 }
                 Err(next) if next.code == ErrorCode::InconsistentClusterId => {
-                    // A single address that leads to another cluster must not fail the topics. So the error keeps its
-                    // code only when no bootstrap address is left.
+                    // That code makes the mirror fail its topics, which a single address that leads to another cluster
+                    // must not cause. So while a bootstrap address is left, the error becomes INVALID_CONFIG.
                     bootstrap.retain(|address| *address != self.any);
                     error = if bootstrap.is_empty() { next } else { super::invalid(next.message) };
                 }
-                // A wrong password or cluster says more than a broker that is down.
+                // An error is replaced only if it is retriable, which `unavailable` marks with this code. One about a
+                // wrong password or cluster helps the operator more.
                 Err(next) if error.code == ErrorCode::BrokerNotAvailable => error = next,
                 Err(_) => {}
             }

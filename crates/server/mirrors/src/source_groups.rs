@@ -1,4 +1,4 @@
-//! Reads the groups of the source, and their committed offsets.
+//! Reads the groups of the source, the cluster from which a mirror copies, and their committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +38,8 @@ impl SourceGroups {
     }
 }
 
-/// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an
-/// offset that an open transaction may still change is a problem.
+/// Reads the selected groups' offsets for the partitions in `ends`, and caps each at that partition's end offset there.
+/// With `is_final`, an offset that an open transaction may still change is reported in `problems`.
 pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {
     let mut found = SourceGroups::default();
     if !source.settings.copies_groups() {
@@ -60,7 +60,8 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
     found
 }
 
-/// ListGroups silently omits a group that has no coordinator or may not be described. FindCoordinator reports both.
+/// The address of a group's coordinator at the source. ListGroups silently omits a group that has no coordinator or
+/// may not be described, whereas this fails in both cases.
 pub(super) async fn find_coordinator(source: &mut Source, id: &Str) -> Result<Address> {
     let address = source.any.clone();
     let request = FindCoordinatorRequest { key: id.clone(), ..Default::default() };
@@ -82,6 +83,7 @@ pub(super) async fn read_one(
 ) -> Result<(Group, SourceTopics)> {
     let address = find_coordinator(source, id).await?;
     let mut connection = source.connect(&address).await?;
+    // An open transaction does not fail the read: the source returns the last committed offset.
     let is_final = false;
     let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), is_final)).await;
     let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
@@ -96,8 +98,8 @@ pub(super) async fn read_one(
     Ok((group, described.into_iter().filter_map(|topic| Some((topic.name.clone()?, topic))).collect()))
 }
 
-/// Adds the selected groups that one broker coordinates to `found`. The error of a single group becomes a problem
-/// there.
+/// Adds the groups that one broker coordinates, and that the mirror's settings select, to `found`. The error of a
+/// single group becomes a problem there. `ends` and `is_final` are as in `read`.
 async fn read_broker(
     source: &mut Source,
     address: &Address,
@@ -106,8 +108,10 @@ async fn read_broker(
     found: &mut SourceGroups,
 ) -> Result<()> {
     let mut listed = source.ask(address, &ListGroupsRequest::default()).await?;
+    // The text is the permission that an authorization error names.
     source::check(listed.error_code, "Describe on the groups")?;
     listed.groups.retain(|group| source.settings.selects_group(&group.group_id));
+    // This sorts like `sort_by`, but all callers share its compiled code.
     listed.groups.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
     found.listed.extend(listed.groups.iter().map(|group| group.group_id.clone()));
 
@@ -137,6 +141,8 @@ async fn read_broker(
             }
         }
     }
+    // This keeps the connection for the next request. After an error above it is dropped, along with any unread
+    // responses.
     source.release(address, connection);
     Box::pin(super::share_groups::read(source, address, shares, ends, found)).await
 }
@@ -155,6 +161,7 @@ async fn fetch(
 ) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
     let version = connection.version(Api::OffsetFetch)?.min(OFFSET_FETCH_VERSION);
     let mut responses = Vec::new();
+    // An older version has no `require_stable`, so `is_final` has no effect with it.
     let require_stable = is_final && version == OFFSET_FETCH_VERSION;
     for id in ids {
         let request = OffsetFetchRequest { group_id: id.clone(), topics: None, require_stable, ..Default::default() };

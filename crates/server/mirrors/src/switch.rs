@@ -29,8 +29,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A topic's next state with the valid group offsets, or what it waits for.
 type Step = std::result::Result<(TopicUpdate, Vec<Range>), String>;
 
-/// Runs on every broker, and acts on the coordinator. While a topic waits, it retries after a backoff or at the next
-/// change of the metadata.
+/// Runs on every broker, but acts only while that broker is the mirror's coordinator. While a topic waits, it retries
+/// after a backoff or at the next change of the metadata.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     loop {
@@ -55,7 +55,11 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     }
 }
 
-/// Moves the topics in this state on. Returns what the others wait for.
+/// Moves each topic of the mirror `name` that is ready from `state`, which is `Stopping` or `Rewinding`, to its next
+/// state. Returns what the other topics wait for.
+///
+/// `view` is the mirror in a snapshot of the metadata, and a topic's `stored` has the mirror's key-value entries for
+/// it. `mirrors.update` sends changed entries to the controller, and refreshes `view`.
 async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec<Str>> {
     let mut view = mirrors.view(name);
     let topics = view.topics_in(state);
@@ -64,14 +68,17 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
         return Ok(Vec::new());
     }
 
+    // `gather` sends the task to all unfenced brokers, and collects their reports. `SEAL` makes the leaders seal their
+    // logs before they report. Replicas rewind by themselves, so `STATUS` suffices.
     let reports = mirrors.gather(&view, &task(&view, if is_stop { SEAL } else { STATUS }, names_of(&topics))).await;
     let mut updates = Vec::new();
     let mut ranges = Vec::new();
     let mut waiting = Vec::new();
     let mut downloaded = Vec::new();
     for topic in &topics {
-        // The prefix `AFTER_DOWNLOAD` holds the truncation back until every replica has the records on its disk. The
-        // update removes it, and starts the leader epoch in which the replicas truncate.
+        // If `REMOVES` has the prefix `AFTER_DOWNLOAD`, the truncation waits until every replica has downloaded the
+        // records to truncate from the object store. The update removes the prefix, and starts the leader epoch in
+        // which the replicas truncate.
         if !is_stop && let Some(removes) = topic.stored.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
             match check_downloaded(topic, &reports) {
                 Ok(()) => downloaded.push(topic.update(vec![entry(key::REMOVES, removes), topic.next_epoch()])),
@@ -100,9 +107,12 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
         let count = updates.len();
         // The groups' offsets are corrected first, so that no topic enters its next state with an invalid one.
         if is_stop {
+            // `CLAMP` moves the offsets of the groups without members into `ranges`, the valid offsets of each
+            // partition.
             mirrors.clamp(&view, CLAMP, ranges).await?;
-            // Commits after this time are the progress of a rehearsal, which is discarded when the topic rejoins. The
-            // entry goes first, because the new state must not become visible without it.
+            // A rehearsal is a trial switch, whose group commits are discarded when the topic rejoins the mirror.
+            // `REHEARSAL_MS` is the time at which those commits begin. The entry goes first, because the new state
+            // must not become visible without it.
             for update in &mut updates {
                 if view.topics.get(&update.name).is_some_and(|topic| !topic.stored.text(REHEARSAL).is_empty()) {
                     update.entries.insert(0, entry(REHEARSAL_MS, mirrors.now_ms()));
@@ -113,9 +123,13 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
                 updates.iter().filter_map(|update| view.topics.get(&update.name)).cloned().collect();
             let truncated = rewound.iter().filter(|topic| topic.stored.text(key::REMOVES) != "nothing");
             let truncated = truncated.map(|topic| topic.image.name.clone()).collect();
+            // A topic that returns from a rehearsal first loses the progress that groups have made in it. The groups
+            // are then moved back to the common records. `truncated` names the topics that may have lost records, and
+            // the call fails while a group can still commit an offset beyond the common ones.
             Box::pin(mirrors.discard_rehearsal(&mut view, rewound)).await?;
             mirrors.rewind_groups(&view, truncated, ranges).await?;
-            // Group offsets from before this time are older than the mirror.
+            // `REWOUND_MS` is the end of the rewind. Group offsets that were committed earlier are from before the
+            // mirror.
             for update in updates.iter_mut() {
                 update.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms()));
             }
@@ -155,7 +169,7 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
 
 /// Fails with the reason to wait, unless every replica has downloaded the records to truncate from the object store.
 fn check_downloaded(topic: &LocalTopic, reports: &Gathered) -> std::result::Result<(), String> {
-    // A partition that only the source had is empty here.
+    // Only the first `count` partitions existed here before. One that only the source had is empty.
     let count = topic.stored.offsets(key::COMMON_ENDS).len();
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()).take(count) {
         for node in &registration.replicas {
@@ -191,6 +205,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
         let name = format!("{}-{}", key.0, key.1);
         let common_end = ends.get(key.1 as usize).copied().unwrap_or(0);
         for node in &registration.replicas {
+            // A replica that has yet to truncate is listed with `Offset::MAX`.
             match reports.log_ends.get(&(*node, key.clone())) {
                 None => return Err(absent(&key, *node)),
                 Some(end) if *end <= if removes == "all" { 0 } else { common_end } => {}
@@ -212,6 +227,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
         ranges.push(range(key, 0, common_end));
     }
     let mut update = topic.enter(TopicState::Mirroring, Vec::new());
+    // This entry follows the new state, so a topic that is still rewinding never lacks `REMOVES`.
     update.entries.push(super::view::removal(key::REMOVES));
     Ok((update, ranges))
 }

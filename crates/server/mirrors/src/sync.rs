@@ -1,6 +1,9 @@
 //! The coordinator's periodic work: topics, configs, ACLs and group offsets follow the source, and the failures that
 //! leaders have found are stored.
 //!
+//! A mirror keeps read-only copies of the topics of another cluster, its source. A switch, which is a promotion or a
+//! failover, makes a copy writable. A `View` is the mirror's stored state in one version of the metadata.
+//!
 //! The coordinator is the one broker that does this work for a mirror. A group is held if its offsets must wait until
 //! the copy has its application's state, as for Streams (`held_offsets.rs`). A clamp moves the groups' offsets into
 //! given ranges. INVALID_UPDATE_VERSION means that the mirror has changed since the round read its state.
@@ -28,18 +31,18 @@ use super::view::{ACTIVE, LocalTopic, STOPPED, View, entry, of_topics, offset_en
 use super::watch::{About, Problem};
 use super::{Key, Mirrors, Result, Running, acls, passwords, source_groups, tombstones, topics, uncopied};
 
-/// ACLs are compared in one of this many rounds.
+/// Once in this many rounds, a round is a full one, which also copies the ACLs.
 const ROUNDS_PER_FULL: u64 = 6;
 /// How long a request that does not need the source waits for it.
 pub(super) const LAST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The problems in a report. The conditions have all.
+/// The maximum number of problems in a report. The conditions have all of them.
 const MAX_PROBLEMS: usize = 20;
 const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 
 /// What a round copies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
-    /// Only group offsets. A wrong config may be the reason for a failover.
+    /// Only group offsets, just before a failover. A wrong config at the source may be the reason for that failover.
     Groups,
     /// Also topics and their configs.
     Topics,
@@ -176,13 +179,15 @@ pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Sourc
 /// One round of the coordinator. Returns the problems that did not end it.
 async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Problem>> {
     let mut view = mirrors.view(&running.name);
+    // The brokers report the offsets and errors of their replicas of the mirror's topics.
     let status = mirrors.status(&view).await;
     let updates: Vec<_> = view
         .topics_in(TopicState::Mirroring)
         .iter()
         .filter_map(|topic| store_progress(topic, &status, mirrors.now_ms()))
         .collect();
-    // The mirror remembers its switched topics, but an earlier version has not stored them.
+    // The mirror stores the names of its switched topics, so that it does not add one again after its deletion here.
+    // These entries are missing if an earlier version has done the switch.
     let settings = super::switched::missing_entries(&view);
     if !updates.is_empty() || !settings.is_empty() {
         mirrors.update(&mut view, wire::MirrorUpdate { settings, ..of_topics(updates) }).await?;
@@ -200,17 +205,20 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         known.extend(ends);
     }
 
-    // The source logs each request that it denies, so after a denial only the full rounds query its users.
+    // The mirror notes the source's SCRAM users, so that a switch does not bring back a deleted password. The source
+    // logs each request that it denies, so after a denial (`is_unlisted`) only the full rounds query them.
     if scope == Scope::All || !passwords::is_unlisted(&view) {
         Box::pin(mirrors.follow_users(source, &mut view)).await?;
     }
+    // The source's `delete.retention.ms` decides whether a copy can have missed tombstones. This records its changes
+    // for the topics whose configs are not copied at present.
     mirrors.watch_tombstones(source, &mut view).await?;
     // A failover suspends retention and compaction until the source confirms the configs. The topics that remain
     // suspended are reported elsewhere, and must not stop the others, so an error is ignored.
     let _ = mirrors.confirm_cleanup(source, &mut view).await;
 
-    // What the mirror selects but does not copy is stored, so that a failover can name it without the source. A round
-    // that adds topics stores them below, with their causes.
+    // The patterns that match nothing, and the topics that the mirror selects but does not copy, are stored, so that a
+    // failover can name them without the source. A round that adds topics stores the latter below, with their causes.
     if view.state() != STOPPED {
         mirrors.store_unmatched(&mut view, "topics.include", &source.unmatched).await?;
         if view.state() != ACTIVE || scope == Scope::Groups {
@@ -227,7 +235,8 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
             .get(&key.0)
             .is_some_and(|topic| topic.stored.state() == TopicState::Mirroring && is_same(topic, &topics))
     };
-    // Until a leader has compared its last batch, the source's offsets may refer to other records.
+    // Until a leader has compared its last batch with the source's, and so reports a source end offset, the source's
+    // offsets may refer to other records.
     let compared = status
         .leaders
         .iter()
@@ -244,13 +253,17 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         mirrors.store_uncopied(&mut view, &topics, &problems).await?;
     }
     if scope == Scope::All {
+        // This fails if a controller that runs Apache Kafka has joined, because its snapshots would lose the mirror.
         let checked = Box::pin(mirrors.check_controllers(&view)).await;
         problems.extend(checked.err().map(|error| Problem::new(About::Other, error)));
     }
 
-    // The offsets are read without a limit, because a held group's offsets wait unchanged (`held_offsets.rs`).
+    // The offsets are read without a limit, because a held group's offsets wait unchanged (`held_offsets.rs`). Only the
+    // final read of a promotion rejects an offset that an open transaction may still change.
     let is_final = false;
     let mut found = source_groups::read(source, &without_limits, is_final).await;
+    // `shares` are the share groups with their start offsets. This copy keeps them from before the limits and the
+    // waits.
     let all_shares = found.shares.clone();
     for group in found.groups.iter_mut().chain(&mut found.shares).filter(|group| !is_held(&view, group)) {
         limit(group, &copied);
@@ -263,6 +276,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     }
 
     let count = found.count();
+    // This deletes the copied offsets that have disappeared at the source.
     match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
         Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
         result => problems.extend(result.err().map(|error| Problem::new(About::Other, error))),
@@ -280,8 +294,10 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     // A share group needs some start offset even while it waits. Otherwise it would start at the end after a failover.
     super::share_groups::add_waiting(&mut found.shares, &all_shares);
 
-    // No topic fails back in a periodic round, so that list is empty.
+    // This commits the offsets at the groups' coordinators. The empty list is that of the topics which return to
+    // their former source (a failback), as none does in a periodic round.
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], groups).await?.problems);
+    // This copies the share groups' offsets and the groups' configs.
     found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {
         // The copied offsets are only as recent as the oldest ones that still wait.
@@ -346,6 +362,7 @@ fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|leader| leader.has_failed) {
         let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error), now_ms);
+        // `DIVERGED_AT` has, for each partition, the offset from which the source may have other records than the copy.
         update.entries.splice(0..0, offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
         return Some(update);
     }
@@ -372,6 +389,7 @@ impl Mirrors {
         topics: &SourceTopics,
         is_full: bool,
     ) -> Result<Vec<Problem>> {
+        // The configs of the topics that are already mirrored are read too, and not only those of new ones.
         let all_configs = true;
         let mut plan = topics::plan(source, view, topics, all_configs, || self.now_ms()).await?;
         self.explain_conflicts(view, &mut plan).await;

@@ -44,7 +44,7 @@ pub(super) fn check_new(client: &ClientConfig, stored: &Configs, allowed: &[Stri
     if uses_file { check_hosts(client, &options, allowed) } else { Ok(()) }
 }
 
-/// Whether an option of a login module names a token or a key. Only the trusted certificates prove nothing.
+/// Whether an option of a login module names a token or a key. A file of trusted certificates proves no identity.
 fn is_identity_file(option: &str) -> bool {
     option.strip_suffix(".location").is_some_and(|name| !name.ends_with("ssl.truststore") && !name.ends_with("ssl.ca"))
 }
@@ -55,14 +55,17 @@ fn login_options(stored: &Configs) -> BTreeMap<String, String> {
     modules.into_iter().flatten().flat_map(|module| module.options).collect()
 }
 
-/// Fails unless every bootstrap server and every proxy is listed in `allowed`.
+/// Fails unless every bootstrap server and every proxy is listed in `allowed`, the value of
+/// `vltava.mirror.allowed.locations`. `options` are those of the login module, and can name an HTTP proxy for the
+/// requests to the identity provider.
 fn check_hosts(client: &ClientConfig, options: &BTreeMap<String, String>, allowed: &[String]) -> Result<()> {
     let is_listed = |name: &str| allowed.iter().any(|location| location.eq_ignore_ascii_case(name));
+    // A bootstrap server may have a prefix such as `SASL_SSL://`, which is not part of its address.
     let addresses = client
         .bootstrap_servers
         .iter()
         .map(|server| server.split_once("://").map_or(server.as_str(), |(_, rest)| rest));
-    // A server may be listed by its host, or with its port.
+    // A server may be listed by its host, which this checks, or as `host:port`, which the search below checks.
     let mut servers = addresses.filter(|address| !address.rsplit_once(':').is_some_and(|(host, _)| is_listed(host)));
     let mut proxies = ["http.proxyHost", "https.proxyHost"].into_iter().filter_map(|name| options.get(name));
     match servers

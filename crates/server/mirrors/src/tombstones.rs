@@ -23,7 +23,8 @@ fn parse<'a>(config: impl Fn(&str) -> &'a str) -> Option<i64> {
     config("cleanup.policy").contains("compact").then(|| millis(config("delete.retention.ms")).unwrap_or(i64::MAX))
 }
 
-/// Earlier versions stored another vendor's -1, which means for ever.
+/// Parses a retention. Earlier versions stored another vendor's -1, which means for ever. `None` for a text that is no
+/// number, such as `none`.
 fn millis(text: &str) -> Option<i64> {
     text.parse().ok().map(|ms| if ms < 0 { i64::MAX } else { ms })
 }
@@ -71,8 +72,13 @@ pub(super) fn checkpoint(stored: &MirroredTopic, complete_ms: TimestampMs) -> Op
 }
 
 impl Mirrors {
-    /// Records the changes of the tombstone retention at the source.
-    /// Observes the paused, failed and rewinding topics, whose configs are not copied.
+    /// Records the changes of the source's tombstone retention for the topics whose configs the mirror does not copy at
+    /// present: those that have failed or are rewinding, and all mirroring ones unless the mirror is `ACTIVE`, as
+    /// during a pause. For the others, the copy of their configs records the changes. A rewinding topic is being
+    /// truncated to the records that the source has too.
+    ///
+    /// `view` is the mirror in a snapshot of the metadata, and a topic's `stored` has the mirror's key-value entries
+    /// for it. `update` sends the changed entries to the controller.
     pub(super) async fn watch_tombstones(&self, source: &mut Source, view: &mut View) -> Result<()> {
         let mut topics = [TopicState::Failed, TopicState::Rewinding].map(|state| view.topics_in(state)).concat();
         if view.state() != ACTIVE {

@@ -42,10 +42,12 @@ impl Plan {
 /// The source's topics that the mirror has or selects.
 /// It also notes in `source` whether that has the topic `_vltava_owners`, and which patterns match nothing.
 pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
+    // `None` requests all topics.
     let mut topics = source.metadata(None).await?;
     source.has_owners = topics.contains_key(super::passwords::OWNERS_TOPIC);
     // A pattern has done its job if the source has deleted the topic since, so the mirror's topics count as matches.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
+    // An exclusion may also be meant for a topic of this cluster, so those names are passed too.
     source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>(), view.image.topic_names());
     // A topic that this mirror has switched belongs to this cluster, and is not added again.
     topics.retain(|name, topic| {
@@ -55,8 +57,9 @@ pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopic
     Ok(topics)
 }
 
-/// Decides the updates that make the mirror's topics follow the source's `topics`.
-/// Without `all_configs`, only the configs of new topics are read.
+/// Decides the updates that make the mirror's topics follow the source's `topics`. `view` is a snapshot of this
+/// cluster's metadata and of the mirror's state in it. The source's configs are read for new topics, and with
+/// `all_configs` also for those that are being copied.
 pub(super) async fn plan(
     source: &mut Source,
     view: &View,
@@ -64,11 +67,13 @@ pub(super) async fn plan(
     all_configs: bool,
     now_ms: impl Fn() -> i64,
 ) -> Result<Plan> {
+    // `view.topics` has the topics that the mirror has already, each with the state that it has `stored` for it.
     let is_due = |name: &&Str| {
         view.topics.get(*name).is_none_or(|topic| all_configs && topic.stored.state() == TopicState::Mirroring)
     };
     let names: Vec<Str> = topics.keys().filter(is_due).cloned().collect();
 
+    // `configs::read` collects its warnings in `source`, so those of earlier reads are dropped.
     source.config_warnings.clear();
     let mut described = configs::read(source, &names).await?;
     let mut plan = Plan { notes: configs::take_warnings(source), ..Plan::default() };
@@ -83,6 +88,7 @@ pub(super) async fn plan(
             continue;
         }
 
+        // The topic is new. `check` turns the error in its metadata into a message, which names this ACL for a denial.
         let configs = source::check(topic.error_code, "Read on the topic").and(configs);
         let configs =
             configs.and_then(|configs| configs.ok_or_else(|| unavailable("the source did not return its configs")));
@@ -93,6 +99,7 @@ pub(super) async fn plan(
             }
             (Err(error), _) => plan.add_error(name, &error),
             (Ok(configs), None) => {
+                // A name that is taken here is a conflict, which the caller turns into a problem or an update.
                 let list = if view.image.topic(name).is_some() { &mut plan.conflicts } else { &mut plan.updates };
                 list.push(add(source, view, name, topic, &configs, now_ms()));
             }
@@ -111,6 +118,8 @@ fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &
     let epochs = local.iter().flat_map(|topic| topic.partitions.values()).map(|partition| partition.leader_epoch);
     // An existing topic is first rewound: truncated to the records that the source has too.
     let state = if local.is_some() { TopicState::Rewinding } else { TopicState::Mirroring };
+    // Local leaders get at least `FIRST_LOCAL_EPOCH`. `COMPLETE_MS` is the time up to which the copy has missed no
+    // tombstone or transaction marker.
     let entries = vec![
         entry(key::MIRROR, &view.name),
         entry(key::SOURCE_CLUSTER, &source.cluster_id),
@@ -150,14 +159,16 @@ fn follow(
     configs: Option<&Configs>,
     now_ms: i64,
 ) -> Option<TopicUpdate> {
+    // This checks that the source still has the topic with the id that was copied so far.
     match check_identity(Some(topic), local.stored.source_topic_id()) {
         _ if local.stored.state() != TopicState::Mirroring => return None,
         Err(Stop::Fail(reason)) => return Some(local.fail(&reason, now_ms)),
-        // The leaders report it.
+        // The partitions' leaders get the same error from the source, and report it.
         Err(Stop::Retry(_) | Stop::Blocked(_)) => return None,
         Ok(_) => {}
     }
 
+    // The update starts without entries, which are the changes to the topic's stored state.
     let mut update = TopicUpdate { partition_count: topic.partitions.len() as i32, ..local.update(Vec::new()) };
     let first_local = local.stored.first_local_epoch();
     if highest_epoch(topic).saturating_add(EPOCH_MARGIN / 2) > first_local {

@@ -19,7 +19,7 @@ use super::{Mirrors, Result};
 
 /// Precedes a topic's name. The value is the cause.
 const TOPIC_PREFIX: &str = "state.uncopied.";
-/// The number of further such topics.
+/// The key of the number of such topics beyond the `MAX_TOPICS` that are stored by name.
 const FURTHER_TOPICS: &str = "state.uncopied";
 /// Precedes the key of a list of patterns. The value has those without a match.
 const PATTERN_PREFIX: &str = "state.unmatched.";
@@ -128,9 +128,12 @@ pub(super) fn topic_warnings(view: &View, includes: impl Fn(&str) -> bool) -> Ve
 }
 
 impl Mirrors {
-    /// Stores which of the source's selected topics the mirror lacks. `problems` has the causes, if they are known.
+    /// Stores which of the source's selected topics, `all`, the mirror lacks. `view` is the mirror as the metadata has
+    /// it: its `topics` are those that it has added. `problems` are from the latest attempt to add the others, and are
+    /// empty if none was made.
     pub(super) async fn store_uncopied(&self, view: &mut View, all: &SourceTopics, problems: &[Problem]) -> Result<()> {
-        // A topic keeps its stored cause unless this round has found one.
+        // A topic keeps its stored cause unless `problems` has a new one. The key names the topic, so the text need
+        // not.
         let mut causes: BTreeMap<&str, &str> = topics(view).map(|(name, cause)| (name, cause.as_str())).collect();
         for problem in problems {
             if let About::Topic(name) = &problem.about {
@@ -139,6 +142,7 @@ impl Mirrors {
         }
         let mut missing = all.keys().filter(|name| !view.topics.contains_key(*name));
         let mut wanted = Configs::default();
+        // The metadata gets only `MAX_TOPICS` names, and the number of the others.
         for name in missing.by_ref().take(MAX_TOPICS) {
             let cause = causes.get(name.as_str()).copied().unwrap_or("the mirror has not added it yet");
             let cause = &cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)];

@@ -1,4 +1,5 @@
-//! One mirror in one metadata image, and the parts of its updates.
+//! One mirror in one metadata image, and the parts of its updates. A *mirror* copies topics from another cluster, and
+//! the *image* is this cluster's metadata at one offset of the metadata log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use wire::mirror_update::{Entry, Setting, Topic as TopicUpdate};
 
 use super::Key;
 
-/// To switch a topic is to end its copying, and make it writable.
-/// The states of a mirror. A stopped one has switched all its topics, and adds no more.
+/// The states of a mirror. A stopped one adds no more topics, and has switched all that it has: it has ended their
+/// copying, and made them writable.
 pub(super) const ACTIVE: &str = "active";
 pub(super) const PAUSED: &str = "paused";
 pub(super) const STOPPED: &str = "stopped";
@@ -24,7 +25,7 @@ pub(super) const REWOUND_MS: &str = "rewound.ms";
 pub(super) const FAILED_MS: &str = "failed.ms";
 pub(super) const PAUSED_MS: &str = "state.paused.ms";
 
-/// Unlike a [`View`], this does not list the mirror's topics.
+/// Cheaper than building a [`View`], which lists the mirror's topics.
 pub(super) fn is_paused(image: &ClusterImage, name: &str) -> bool {
     image.config(&settings_resource(name), key::STATE).is_some_and(|state| state.as_str() == PAUSED)
 }
@@ -33,6 +34,7 @@ pub(super) fn is_paused(image: &ClusterImage, name: &str) -> bool {
 pub(super) struct View {
     pub(super) image: Arc<ClusterImage>,
     pub(super) name: Str,
+    /// The controller applies an update only if the mirror still has this version.
     pub(super) version: i64,
     /// The mirror's settings and its own state, as keys and values in the metadata log.
     pub(super) stored: Arc<Configs>,
@@ -42,11 +44,15 @@ pub(super) struct View {
 /// A topic of a mirror.
 #[derive(Clone)]
 pub(super) struct LocalTopic {
+    /// The topic's metadata in this cluster.
     pub(super) image: Arc<Topic>,
+    /// The state that the mirror has stored for the topic.
     pub(super) stored: MirroredTopic,
 }
 
 impl View {
+    /// Collects the settings and the topics of the mirror `name`. Both are empty if the image has nothing under that
+    /// name.
     pub(super) fn of(image: Arc<ClusterImage>, name: &str) -> View {
         let own = image.mirrored_topics().filter(|(_, stored)| stored.mirror() == name);
         View {
@@ -79,7 +85,7 @@ impl LocalTopic {
         TopicUpdate { name: self.image.name.clone(), topic_id: self.image.id, entries, ..TopicUpdate::default() }
     }
 
-    /// Stores a list that may be shorter than the stored one.
+    /// The entries that replace a stored list of numbers with one that may be shorter.
     pub(super) fn replace_offsets(&self, name: &str, offsets: &[Offset]) -> Vec<Entry> {
         let mut entries = offset_entries(name, offsets);
         // A list is spread over several keys. Those that the new list does not need are removed.
@@ -95,7 +101,8 @@ impl LocalTopic {
         self.update(entries)
     }
 
-    /// Starts a new leader epoch, in which each replica tries its truncation.
+    /// The entry that makes the controller start a new leader epoch in every partition. A replica attempts the
+    /// truncation of a rewinding topic once in each epoch.
     pub(super) fn next_epoch(&self) -> Entry {
         let epochs = self.image.partitions.values().map(|partition| partition.leader_epoch);
         entry(key::FIRST_LOCAL_EPOCH, epochs.fold(self.stored.first_local_epoch(), i32::max).saturating_add(1))

@@ -92,6 +92,7 @@ impl Mirrors {
     pub(super) fn review(&self, running: &Running) {
         // The lock is held to the end, so that an older review cannot overwrite a newer one.
         let raiser = running.raiser.lock();
+        // There is no raiser while this broker has not started the mirror.
         let Some(raiser) = raiser.as_ref() else { return };
         let view = self.view(&running.name);
         // The witnesses are brokers that reach the source while this one does not.
@@ -104,6 +105,7 @@ impl Mirrors {
 
         let mut found = Found { view: &view, conditions: Vec::new(), cut_off };
         if view.state() == ACTIVE {
+            // These are the problems of the tasks that every broker runs, whether it is the coordinator or not.
             for problem in running.local_problems.lock().values() {
                 found.add_problem(problem);
             }
@@ -215,6 +217,7 @@ impl Found<'_> {
     /// Adds the conditions that follow from the mirror's state in the metadata log.
     fn add_stored(&mut self) {
         let view = self.view;
+        // These conditions cannot pass without an operator, so they are announced at once.
         let mut lasting = Vec::new();
         if view.state() == PAUSED {
             let paused = MIRROR_PAUSED.because(MIRROR_PAUSED.usual_cause).mirror(&view.name);
@@ -225,6 +228,7 @@ impl Found<'_> {
             lasting.push(since(failed, stored.text(FAILED_MS)));
         }
         for LocalTopic { image, stored } in view.topics.values() {
+            // `UNDISMISSED` counts the skipped offsets that no operator has acknowledged yet.
             if let count @ 1.. = stored.number(holes::UNDISMISSED) {
                 let cause = format!("the source deleted {count} offsets before they were copied");
                 let skipped = of_topic(&MIRROR_RECORDS_SKIPPED, view, &image.name, &cause);
@@ -238,13 +242,15 @@ impl Found<'_> {
             lasting.push(since(rehearsal, topic.stored.text(key::COMPLETE_MS)));
         }
         lasting.extend(suspensions(view));
-        // After the switch, this cluster's users are its own. The switch has named these.
+        // These users were deleted at the source, and still have their passwords here. A stopped mirror reports none:
+        // after the switch this cluster's users are its own, and the switch's response has named them.
         for user in passwords::deleted_users(view).iter().filter(|_| view.state() != STOPPED) {
             let principal = format!("User:{user}");
             let setting = format!("{LOCAL_PRINCIPALS}+={}", literal(&principal));
             let deleted = MIRROR_SYNC.because(leftovers::describe_deleted_user(user)).mirror(&view.name);
             lasting.push(altering(deleted.key(principal), &setting, "keep the user"));
         }
+        // These are the mirror's patterns that have matched nothing at the source, each with its config key.
         for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {
             let unmatched = MIRROR_PATTERN_UNMATCHED.because(uncopied::pattern_warning(key, pattern));
             let unmatched = unmatched.mirror(&view.name).key(format!("{key}={pattern}"));
@@ -255,6 +261,7 @@ impl Found<'_> {
         // These topics are selected, but could not be added. That may pass, so their conditions get the grace period.
         for (name, cause) in uncopied::topics(view).filter(|_| view.state() == ACTIVE) {
             let condition = MIRROR_TOPIC_NOT_COPIED.because(cause).mirror(&view.name).topic(name);
+            // The cause can be that an empty topic with the same name exists here, which the mirror can take over.
             let condition = match cause.starts_with(uncopied::EXISTS_EMPTY) {
                 true => with_command(condition, "resume", "", "copy into the empty topic"),
                 false => altering(condition, &format!("topics.exclude+={}", literal(name)), "continue without it"),

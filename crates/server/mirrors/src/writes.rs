@@ -19,7 +19,8 @@ pub(super) struct SourceBatches {
     pub(super) log_start: Offset,
 }
 
-/// Appends the source's batches unchanged, if this broker leads in this epoch and the topic is still being copied.
+/// Appends the source's batches unchanged, if this broker leads in `epoch`, the topic is still being copied, and the
+/// log still ends at `batches.from`. Otherwise it fails with `NotLeader`. `directory` is the log's directory.
 pub(super) fn append(
     partition: &Partition,
     epoch: LeaderEpoch,
@@ -27,6 +28,7 @@ pub(super) fn append(
     batches: &SourceBatches,
 ) -> Result<(), AppendError> {
     debug_assert!(batches.restart_at.is_some() || batches.from <= batches.to);
+    // This gives access to the replica's mirror state. `with` returns `None` if the topic has none.
     let mirrored = Mirrored::of(partition);
     // If the log's disk is slow, the worker's other tasks move to another thread. The gate keeps other writers out.
     let appended = partition.block_if_slow(|| {
@@ -36,8 +38,9 @@ pub(super) fn append(
         if !is_current || mirrored.with(|state| state.is_mirroring()) != Some(true) {
             return Err(AppendError::NotLeader);
         }
-        // The batches keep the source's lower epochs, so this leader's own epoch starts after them. That is noted
-        // before the append, because a follower can fetch the batches at once, and corrected after a failed write.
+        // The batches keep the source's lower epochs, so this leader's own epoch starts after them. `note_copy` records
+        // where they end. It runs before the append, because a follower can fetch the batches at once, and again in
+        // case the write has failed.
         mirrored.with(|state| state.note_copy(epoch, batches.to));
         let written = write(partition, epoch, directory, batches);
         mirrored.with(|state| state.note_copy(epoch, partition.log_end()));

@@ -4,12 +4,12 @@
 //!
 //! For larger requests, memory grows with the bytes received, not with the declared length. A buffer starts at 64 KiB
 //! and doubles each time it is full, or is allocated at the frame's full size if the previous frame was as large.
-//! Anything beyond the first buffer is charged to the node's request budget, so senders of large frames wait for each
-//! other instead of exhausting memory. While that budget is contended, a frame that outgrows its buffer requests its
-//! whole length. The permit is released when the last slice of the frame is dropped, which may be long before the
-//! response.
+//! A complete frame above 1 KiB, and an incomplete one that outgrows the first buffer, is charged to the node's request
+//! budget, so senders of large frames wait for each other instead of exhausting memory. While that budget is contended,
+//! a frame that outgrows its buffer requests its whole length. The permit is released when the last slice of the frame
+//! is dropped, which may be long before the response.
 //!
-//! If a client's bursts exceed the first buffer, the buffer size is doubled (a wide buffer), if the budget allows.
+//! If a client's bursts exceed the first buffer and the budget allows, the buffer size is doubled (a wide buffer).
 //! Five requests of 16 KiB, a producer's usual number in flight, then take one read, one write to the log and one send.
 
 use std::cell::RefCell;
@@ -139,7 +139,8 @@ impl Frames {
 
     /// Switches to the limit and the budget of an authenticated client, or of another node.
     pub(crate) fn admit(&mut self, limit: usize, budget: Account) {
-        // Permits belong to the old budget. The current frame's moves to the new one, if that has space.
+        // Permits belong to the old budget. The current frame gets an equal permit from the new one. If that has no
+        // space, `next_frame` requests the memory later.
         let granted_bytes = self.granted.take().map_or(0, |permit| permit.bytes());
         self.wide_permit = None;
 
@@ -158,7 +159,8 @@ impl Frames {
         &self.budget
     }
 
-    /// Lets `read` append to a buffer, within its capacity.
+    /// Calls `read` with a buffer, to which it may append the stream's next bytes within the capacity, and returns its
+    /// result. The bytes are then available to `next_frame`.
     pub(crate) fn read_with<T>(&mut self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
         let before = self.buffer.len();
         // The thread-local buffer serves only a connection that has no buffer, and expects neither a large frame nor a
@@ -173,7 +175,8 @@ impl Frames {
                 if scratch.len() > SMALL_READ || !are_complete_frames(scratch) {
                     self.buffer = std::mem::replace(scratch, BytesMut::with_capacity(FIRST_BUFFER));
                 } else if !scratch.is_empty() {
-                    // Allocate one spare byte, because a full buffer would be taken for a burst.
+                    // Allocate one spare byte, because `record_read` takes a full buffer as a sign that more was
+                    // waiting.
                     self.buffer = BytesMut::with_capacity(scratch.len() + 1);
                     self.buffer.extend_from_slice(scratch);
                 }
@@ -225,8 +228,8 @@ impl Frames {
         self.burst = burst.max(self.burst - self.burst / 8);
     }
 
-    /// It doubles for a client with large bursts, if the budget has memory for the second half.
-    /// The maximum number of bytes for one read.
+    /// The maximum number of bytes for one read. It doubles for a client with large bursts, if the budget has memory
+    /// for the second half.
     fn read_size(&mut self) -> usize {
         if self.burst > FIRST_BUFFER && self.wide_permit.is_none() {
             self.wide_permit = self.budget.try_acquire(FIRST_BUFFER);

@@ -96,10 +96,9 @@ pub struct Stops {
     pub abort: CancellationToken,
 }
 
-/// Connections may use half of the file descriptors, and none of the last 1/8, which logs need. Protected listeners may
-/// use a further 1/16.
-/// A protected listener is only for the cluster's nodes. The level `Scarce` means that 7/8 of the descriptors are in
-/// use, as the number of the new socket shows.
+/// Connections may use half of the file descriptors. A protected listener, which is only for the cluster's nodes, may
+/// use a further 1/16. No connection gets one of the last 1/8, which logs need: the level `Scarce` means that 7/8 are
+/// in use, as the number of the new socket shows.
 fn has_descriptor_for(stream: &TcpStream, all: &OpenConnections, is_protected: bool) -> bool {
     let limit = runtime::open_file_limit();
     let reserved = if is_protected { limit / 16 } else { 0 };
@@ -170,6 +169,7 @@ impl Listener {
         if !has_descriptor_for(&stream, &self.limits.connections, service.is_protected(&self.name)) {
             // Unauthenticated connections are evicted, so that the client's retry can succeed.
             self.limits.connections.free_connection_slots();
+            // The node counts its rejections by the limit that has caused them.
             self.limits.connections.rejections().note(&limits::DESCRIPTORS);
             // `left_out` is the number of lines that the rate limit has suppressed.
             return TOO_MANY_LOG.log(since_start(), |left_out| {
@@ -178,7 +178,8 @@ impl Listener {
             });
         }
 
-        // The slot counts the connection against its limits until it is dropped.
+        // The service applies the limits on the number and the creation rate of connections. The slot counts this
+        // connection against them until it is dropped.
         let (slot, throttle_time) = match service.accept(&self.name, peer.ip()) {
             AcceptDecision::Accept(slot, throttle_time) => (slot, throttle_time),
             AcceptDecision::Throttle(slot, throttle_time) => {
@@ -195,6 +196,7 @@ impl Listener {
                 self.limits.connections.free_connection_slots();
                 return self.log_too_many(peer, "of the node");
             }
+            // `scope` describes the limit that was reached, for the log line.
             AcceptDecision::Reject(scope) => return self.log_too_many(peer, scope),
         };
         // The wait is in the accept loop on purpose: it limits the rate of all new connections of this listener.
@@ -202,6 +204,7 @@ impl Listener {
             sleep_unless_stopped(throttle_time, &stops.stop).await;
         }
 
+        // `prepare` sets `TCP_NODELAY`, keepalive and the buffer sizes.
         let prepared = socket::prepare(&stream, self.limits.send_buffer, self.limits.receive_buffer);
         let (Ok(()), Ok(local)) = (prepared, stream.local_addr()) else {
             return debug!(listener = %self.name, %peer, "the connection closed before it was accepted");
@@ -221,6 +224,8 @@ impl Listener {
 
         // The interrupter lets another thread shut the socket down, even while this connection's task is blocked.
         let stream = Interruptible::new(stream);
+        // The registration is the connection's entry in the node's list of connections and their memory. Through it,
+        // the node evicts connections when memory, slots or disk space run out.
         let registration = limits.connections.register(id, peer.ip(), stops.abort.clone(), stream.interrupter());
         registration.set_memory(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
 
@@ -236,6 +241,7 @@ impl Listener {
             };
 
             // An evicted connection has only seen its abort token, so the registration supplies the real reason.
+            // `DeletedFiles` means that its unread responses kept deleted files open, which take disk space.
             let end = match registration.eviction_cause() {
                 Some(EvictionCause::Memory) => End::Evicted,
                 Some(EvictionCause::Slots) => End::Displaced,
@@ -317,7 +323,7 @@ async fn establish_transport(
         Err(_) => Err(End::AuthenticationTimeout),
         Ok(Err(error)) => Err(End::Handshake(error)),
         Ok(Ok(mut stream)) => {
-            // The socket's reads are buffered only after the handshake.
+            // The pair is the socket and the TLS session. The socket's reads are buffered only after the handshake.
             stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.and_then(|chain| chain.first()).map(|leaf| Bytes::copy_from_slice(leaf));
@@ -355,9 +361,11 @@ async fn serve<S: Service>(
 
 /// Records a rejection if the connection was closed because of a limit.
 fn record_rejection(end: &End, registration: &Registration, service: &impl Service) {
-    // The `LOGIN_` limits are those for unauthenticated clients. The size limit has no subject, hence the empty one.
+    // `note` counts a rejection under a limit, and `note_for` also records a subject (none here) and the rejected size.
+    // The `LOGIN_` limits are those for unauthenticated clients.
     let rejections = registration.rejections();
     match end {
+        // A stalled connection held memory that others need, with a request that it did not complete.
         End::Stalled if registration.is_authenticated() => rejections.note(&limits::REQUEST_MEMORY),
         End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
         End::UnreadResponses => rejections.note(&limits::RESPONSE_MEMORY),
@@ -365,6 +373,7 @@ fn record_rejection(end: &End, registration: &Registration, service: &impl Servi
             Some(size) if registration.is_authenticated() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
             // Omit the size: an unauthenticated client must not control the value that the remedy suggests.
             Some(_) => rejections.note(&limits::LOGIN_SIZE),
+            // The bytes are not an oversized Kafka request. They may belong to another protocol.
             None => {}
         },
         _ => {}

@@ -200,8 +200,8 @@ impl OpenConnections {
         for (_, from) in unauthenticated.iter() {
             *per_address.entry(*from).or_default() += 1;
         }
-        // Sort by address first: during a flood, a high-latency client becomes the oldest before it can finish
-        // authenticating.
+        // The addresses with the most connections go first, and only then the oldest connections. By age alone, a flood
+        // would evict a high-latency client before it can finish authenticating.
         unauthenticated.sort_by_cached_key(|(id, from)| (Reverse(per_address[from]), *id));
 
         for entry in unauthenticated[..unauthenticated.len() / 4].iter().filter_map(|(id, _)| entries.remove(id)) {
@@ -226,11 +226,11 @@ struct Candidate {
     is_peer: bool,
 }
 
-/// Returns the ids of the connections to evict.
+/// Returns the ids of the connections to evict, so that the others use at most 7/8 of `limit` bytes, or at most
+/// `limit` if unauthenticated connections have caused the excess. A peer is another node of the cluster.
 fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
-    // At equal size, keep the older authenticated connection, but the newer unauthenticated one, which may be about to
-    // authenticate.
-    // The largest come first. `!id` reverses the order of the ids.
+    // The largest come first. At equal size, the older authenticated connection is kept, but the newer unauthenticated
+    // one, which may be about to authenticate. `!id` reverses the order of the ids.
     all.sort_unstable_by_key(|connection| {
         Reverse((connection.bytes, if connection.is_authenticated { connection.id } else { !connection.id }))
     });
@@ -252,7 +252,8 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
         !should_evict
     });
 
-    // If unauthenticated connections were evicted, evict others only down to the limit, and not to free the last 1/8.
+    // If unauthenticated connections were evicted, the second pass goes only down to the limit. Otherwise a flood of
+    // them would cost an authenticated client its connection, merely to free the margin of 1/8.
     let target = if evicting.is_empty() { target } else { limit };
     let mut peer_bytes: usize =
         all.iter().filter(|connection| connection.is_peer).map(|connection| connection.bytes).sum();

@@ -78,8 +78,9 @@ enum Next<'s> {
 }
 
 impl Cursor {
-    /// Collects the pieces of the next write.
-    /// File data that is copied goes into `scratch`. The second result says what has stopped the collection.
+    /// Collects the pieces of the next vectored write from `segments`, each of which is bytes in memory or a slice of a
+    /// file. File data that is copied goes into `scratch`. It never waits for a slice that is not in the page cache.
+    /// The second result says what has stopped the collection.
     fn gather<'s>(
         &mut self,
         segments: &'s VecDeque<ResponsePart>,
@@ -99,11 +100,13 @@ impl Cursor {
             end += unsent as u64;
 
             let piece: &[u8] = match segment {
+                // A file slice has `bytes` if its content is already in memory.
                 ResponsePart::Bytes(bytes) | ResponsePart::File(FileSlice { bytes: Some(bytes), .. }) => {
                     &bytes[skip..][..length]
                 }
                 ResponsePart::File(slice) => {
-                    // A slice may take several writes, but the read-ahead must see it only once.
+                    // The read-ahead starts to load the part of the file that follows the slice. A slice may take
+                    // several writes, but the read-ahead must see it only once.
                     if self.read_ahead_end < end {
                         self.read_ahead_end = end;
                         self.read_ahead.prefetch_after(slice);
@@ -235,8 +238,7 @@ impl Outbox {
         stream.poll_flush(context)
     }
 
-    /// Writes once, or starts to load the slice at the front.
-    /// In the second case it returns 0.
+    /// Writes once, and returns the number of bytes. It returns 0 if it starts to load the slice at the front instead.
     fn poll_write(
         &mut self,
         stream: &mut Transport,
@@ -266,6 +268,7 @@ impl Outbox {
                 // The bytes before the slice are sent with `MSG_MORE`, so that they can share a packet with it.
                 poll_write_with(plain, context, || socket::try_send_more(plain, &pieces))
             }
+            // A cold slice after these pieces is loaded only once they are sent, and it is at the front.
             _ => stream.poll_write(context, &pieces),
         }
     }

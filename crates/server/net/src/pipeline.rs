@@ -25,6 +25,7 @@ struct InFlight {
 }
 
 enum State {
+    /// The future of the response.
     Running(Reply),
     Completed(Answer),
 }
@@ -33,6 +34,7 @@ enum State {
 #[derive(Debug, Default, PartialEq)]
 struct Completed {
     bytes: usize,
+    /// The responses after which the connection starts no request for a throttle time.
     throttled: usize,
 }
 
@@ -104,7 +106,8 @@ impl Pipeline {
     }
 
     /// Polls the running requests. If a request is still running afterwards, its charge is adjusted by the poll's net
-    /// allocation.
+    /// allocation. The charge is its `memory`, which counts toward the connection's memory use. A completed request
+    /// keeps its charge until it leaves the pipeline, and `completed` counts its response.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         for request in &mut self.requests {
             // The meter measures what this thread allocates, minus what it frees.

@@ -30,7 +30,7 @@ pub struct ConnectionInfo {
 pub enum ResponsePart {
     /// Bytes in memory.
     Bytes(Bytes),
-    /// Bytes in a file, sent without a copy through user space.
+    /// Bytes in a file. On a plaintext connection, a large slice is sent without a copy through user space.
     File(FileSlice),
 }
 

@@ -27,7 +27,7 @@ pub(crate) const TLS_BUFFER_BYTES: usize = 64 * 1024;
 
 /// A connection's byte stream.
 pub(crate) enum Transport {
-    /// Plaintext.
+    /// Plaintext. `Interruptible` is a socket that another thread can shut down.
     Plain(Interruptible),
     /// Through TLS.
     Tls(Box<Tls>, TlsMemory),
@@ -149,14 +149,15 @@ fn has_unread(stream: &Tls) -> bool {
     socket.memory() > 0 || !session.wants_read()
 }
 
-/// Decrypts all received records that fit, so that pipelined requests start together as they do in plaintext.
+/// Decrypts all received TLS records that fit into the spare capacity of `buffer`, so that pipelined requests start
+/// together as they do in plaintext. Returns the number of bytes added, which is 0 at the end of the stream.
 fn poll_decrypt(stream: &mut Tls, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
     let before = buffer.len();
     loop {
         return match tokio_util::io::poll_read_buf(Pin::new(&mut *stream), context, buffer) {
             Poll::Ready(Ok(1..)) if buffer.len() < buffer.capacity() && has_unread(stream) => continue,
-            // Return a TLS error immediately. Other errors can wait, because the next read detects a closed socket
-            // again.
+            // rustls reports a TLS error as `InvalidData`, which is returned immediately. Other errors wait if there is
+            // data to return, because the next read detects a closed socket again.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Poll::Ready(Err(error)),
             _ if buffer.len() > before => Poll::Ready(Ok(buffer.len() - before)),
             // Many clients close the socket without a close_notify alert. The length prefix shows where a request ends.

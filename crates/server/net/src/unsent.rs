@@ -28,7 +28,7 @@ struct Response {
 }
 
 impl Unsent {
-    /// Records a response that was added to the outbox.
+    /// Records a response that was added to the outbox, the connection's queue of bytes to send.
     pub(crate) fn push(&mut self, api_key: i16, bytes: usize) {
         self.pushed += bytes as u64;
         if bytes > 0 && self.responses.len() < MAX_TIMED {
@@ -36,16 +36,16 @@ impl Unsent {
         }
     }
 
-    /// Called after a send that leaves `unsent_bytes` in the outbox. Reports the responses that had to wait and are now
-    /// sent.
-    /// `report` gets each one's API key and waiting time.
+    /// Called after a send that leaves `unsent_bytes` in the outbox. Calls `report` with the API key and the waiting
+    /// time of each response that had to wait and is now sent.
     pub(crate) fn sent(
         &mut self,
         unsent_bytes: usize,
         now: impl FnOnce() -> Instant,
         mut report: impl FnMut(i16, Duration),
     ) {
-        // Everything was sent at the first attempt, so nothing is reported, and the clock is not read.
+        // If the oldest response has not waited, none has. Everything was then sent at the first attempt, so nothing is
+        // reported, and the clock is not read.
         if unsent_bytes == 0 && self.responses.front().is_none_or(|response| response.since.is_none()) {
             return self.responses.clear();
         }

@@ -1,5 +1,7 @@
 //! Protects `__remote_log_metadata` from clients. Apache Kafka treats it as an ordinary topic, and its brokers create
 //! and write it as clients. Unlike Vltava's, they cannot rebuild it from the store.
+//!
+//! The topic lists the segments in the object store, so it must not lose records.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ const REQUIRED: [(&str, &str); 4] = [
     ("retention.bytes", "-1"),
     ("unclean.leader.election.enable", "false"),
 ];
-/// Limits for clients that must not reject the brokers' batches.
+/// Values that replace the limits meant for clients, which must not reject the brokers' batches.
 const LIFTED: [(&str, &str); 4] = [
     ("max.message.bytes", "1048588"),
     ("max.decompressed.message.bytes", "1048588"),
@@ -30,7 +32,8 @@ const LIFTED: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
 ];
 
-/// This prevents mistakes. Only ACLs stop a client that uses a broker's client id.
+/// Whether a client with this id may produce to the topic. This only prevents mistakes: it takes ACLs to stop a client
+/// that uses a broker's client id.
 pub fn may_produce(client_id: &str) -> bool {
     client_id == ADMIN_CLIENT_ID || BROKER_CLIENT_IDS.iter().any(|id| client_id.starts_with(id))
 }
@@ -47,14 +50,14 @@ pub fn why_needed(image: &ClusterImage, client_id: &str) -> Option<String> {
     })
 }
 
-/// Whether the operator has chosen this key's value.
-/// The node's file can limit the retention on purpose.
+/// Whether the operator has chosen this key's value, by limiting the topic's retention in the node's config file.
 fn is_chosen(key: &str, settings: &Settings) -> bool {
     key == "retention.ms" && settings.remote_log_topic().retention_ms >= 0
 }
 
-/// Rejects harmful new values. Returns those to store so that the cluster's defaults do not apply.
-/// `present` are the topic's configs before the change, and are empty when it is created. `new` are those after it.
+/// Rejects a new value that differs from `REQUIRED`. Returns the required entries that `new` lacks, for the caller to
+/// store, so that no cluster default applies. `present` are the topic's configs before the change, and are empty when
+/// it is created. `new` are those after it.
 pub fn check_configs(present: &Configs, new: &Configs, settings: &Settings) -> Result<Vec<(Str, Str)>, Refusal> {
     let mut implied = Vec::new();
     for (key, required) in REQUIRED {

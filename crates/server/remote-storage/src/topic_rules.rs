@@ -45,9 +45,11 @@ pub fn implied(before: &Overrides, after: &Overrides, default: impl Fn(&str) -> 
     } else if is_true(before, DISKLESS) && is_true(after, REMOTE) {
         // The topic stops being diskless and stays tiered, so an implied value becomes an explicit one.
         implied.push((REMOTE.into(), "true".into()));
-        // The disks were sized for the tail, so the local retention of a diskless topic stays.
+        // The disks were sized for the newest records only, so the local retention of a diskless topic stays.
         let mut diskless = after.clone();
         diskless.insert(DISKLESS.to_owned(), "true".to_owned());
+        // `kept` is what the topic would have if it stayed diskless, and `options` what it has now. They can differ,
+        // because a diskless topic has a default local retention of its own.
         let [kept, options] = [&diskless, after].map(|configs| TopicOptions::resolve(configs, &default));
         // A topic that has stopped copying must keep everything on the disks, so it gets no local retention.
         if kept.local_retention_ms != options.local_retention_ms && !options.remote_log_copy_disable {
@@ -87,7 +89,7 @@ pub fn ends_tiering(
     let mut after = before.clone();
     change(&mut after);
     let is_tiered = |set: &Overrides| is_true(set, DISKLESS) || is_true(set, REMOTE);
-    // The controller rejects the change without this key.
+    // The controller rejects the end of tiering without `remote.log.delete.on.disable`, so that needs no check here.
     if !is_tiered(&before) || is_tiered(&after) || !is_true(&after, "remote.log.delete.on.disable") {
         return None;
     }
@@ -98,7 +100,7 @@ pub fn ends_tiering(
     // If the local retention equals the total one, the operator expects every record on the disks.
     let keeps_all =
         (rules.local_retention_ms, rules.local_retention_bytes) == (options.retention_ms, options.retention_bytes);
-    // A topic that has stopped copying must have such settings, whatever its local retention was.
+    // A topic that has stopped copying must have equal retentions, whatever it had before, so they prove nothing.
     let keeps_all = keeps_all && !options.remote_log_copy_disable;
     if options.cleanup_policy.compact { Some(AtStake::Keys) } else { keeps_all.then_some(AtStake::Records) }
 }
@@ -109,8 +111,9 @@ fn electable(partition: &PartitionRegistration) -> impl Iterator<Item = NodeId> 
 }
 
 impl Remote {
-    /// Fails if a replica that can be elected has some keys of a compacted topic only in the store, or may still delete
-    /// a local segment. Other replicas must fetch those keys before they join the ISR.
+    /// Checks a compacted topic before a change makes it classic and deletes its remote segments. Fails if a replica
+    /// that can be elected has some keys only in the store, or may still delete a local segment. Other replicas need no
+    /// check, because they must fetch those keys before they join the ISR.
     pub async fn check_all_keys_local(&self, name: &Str) -> Result<(), String> {
         // `announced` returns the published metadata offset and its image.
         let image = self.logs.cluster.announced().1;
@@ -124,7 +127,8 @@ impl Remote {
             )
         };
 
-        // First, so that no segment is deleted between the check of the offsets and the change.
+        // The retention is checked first. Once it is unlimited, no local segment is deleted between the check of the
+        // offsets below and the change.
         for broker in topic.partitions.values().flat_map(|partition| electable(partition)).collect::<BTreeSet<_>>() {
             let problem = match self.has_unlimited_local_retention(name, broker).await {
                 Ok(true) => continue,

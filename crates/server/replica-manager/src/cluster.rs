@@ -1,4 +1,7 @@
 //! `MetadataCache`: the read-only view of the published metadata (Kafka's metadata cache).
+//!
+//! The publisher is the task that applies the metadata log to this node. For each new image, it calls `begin_applying`,
+//! acts on the image, for example by creating replicas, and then publishes it with `show` and `announce`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +23,17 @@ pub struct MetadataCache(Arc<Published>);
 
 #[derive(Debug)]
 struct Published {
+    /// The last published image.
     image: ArcSwap<ClusterImage>,
+    /// The image that the publisher is acting on, or else the published one.
     newest_image: ArcSwap<ClusterImage>,
+    /// The offset of the last published record, for which tasks can wait.
     offset: Watched<Offset>,
+    /// That offset and its image as one consistent pair. `image` alone changes before `offset` does.
     announced: Mutex<(Offset, Arc<ClusterImage>)>,
+    /// The offset of `newest_image`.
     applying: AtomicI64,
+    /// The checksum of the metadata log's first batch.
     origin: Mutex<Option<u64>>,
     kraft_version: AtomicI16,
     broker_epoch: AtomicI64,
@@ -34,7 +43,7 @@ struct Published {
 }
 
 impl MetadataCache {
-    /// An empty view on a node that supports these features.
+    /// An empty view, as before the node has read any metadata or registered. It supports these feature levels.
     pub fn new(supported: Vec<FeatureRange>) -> MetadataCache {
         MetadataCache(Arc::new(Published {
             image: ArcSwap::from_pointee(ClusterImage::new()),
@@ -76,7 +85,8 @@ impl MetadataCache {
         *self.0.origin.lock()
     }
 
-    /// The publisher calls this before it acts on an image.
+    /// The publisher, which applies the metadata log to this node, calls this before it acts on an image. `origin` is
+    /// the checksum of that log's first batch.
     pub fn begin_applying(&self, image: Arc<ClusterImage>, offset: Offset, origin: Option<u64>) {
         self.0.newest_image.store(image);
         *self.0.origin.lock() = origin;

@@ -41,13 +41,13 @@ pub struct Directories {
     damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs among `loaded` that lack a closed segment, with its base offset.
     incomplete: BTreeMap<TopicPartition, Offset>,
-    /// The ends of those that were taken out of use.
+    /// The ends of the incomplete logs that were taken out of use.
     incomplete_ends: Mutex<HashMap<TopicPartition, IncompleteEnd>>,
-    /// Those of them that can be served as they are, if no replica has a whole log.
+    /// The incomplete logs that are out of use, but can be served as they are if no replica has a whole log.
     usable: Mutex<HashMap<TopicPartition, UsableLog>>,
     /// Logs that were found at startup and that no partition has claimed yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
-    /// Further logs with the names of those, but with other topic ids and in other directories.
+    /// Further logs with the name of one in `loaded`, but with other topic ids and in other directories.
     namesakes: Mutex<Namesakes>,
     /// The topics whose deletion is in the part of the metadata log that the startup has read.
     deleted_topics: Mutex<HashSet<Uuid>>,
@@ -55,11 +55,14 @@ pub struct Directories {
     removals: Arc<Mutex<Removals>>,
     /// Whether the metadata has determined which of the loaded logs are in use.
     are_claimed: AtomicBool,
-    /// Present if a directory ignores case.
+    /// Keeps names that differ only in case out of one partition directory. Present if a directory ignores case.
     spellings: Option<Spellings>,
     /// The ids of the directories that take no new replicas; `None` until the configuration is known.
     cordoned: Mutex<Option<Vec<Uuid>>>,
+    /// What this broker reports to the controller about its replicas that have no leader.
     pub log_reports: LogReports,
+    /// The replicas that have not rejoined the ISR since their log was set aside (renamed, and replaced by an empty
+    /// one) because it was corrupt or its topic was unknown.
     pub replaced: ReplacedLogs,
 }
 
@@ -137,6 +140,7 @@ impl Directory<'_> {
         self.0.space_level() as u8
     }
 
+    /// Whether its reserve file exists, which the directory deletes to make space on a full disk.
     pub fn has_reserve(&self) -> bool {
         self.0.has_reserve()
     }
@@ -169,7 +173,8 @@ impl Directories {
         // gives each such name to one log.
         let ignores_case = all.all().iter().any(|directory| directory.ignores_case());
         let spellings = ignores_case.then(|| {
-            // A clean stop also lists logs that have no directory yet. These must not take that of another.
+            // The state saved at a clean shutdown also lists empty logs, which have no directory yet. So the logs with
+            // records get their names first, and an empty log whose name is taken is dropped.
             let written = loaded.iter().filter(|(_, (log, _))| log.log_end_offset() > 0).map(|(name, _)| name);
             let spellings = Spellings::of(damaged.keys().chain(written));
             loaded.retain(|name, (log, _)| log.log_end_offset() > 0 || spellings.claim(name).is_ok());
@@ -180,7 +185,7 @@ impl Directories {
         let loaded = Mutex::new(loaded);
         let removals = Arc::default();
         let deleted_topics = Mutex::default();
-        // A directory whose list of missing segments cannot be read contributes nothing.
+        // Each log directory has a file that lists its logs with a missing segment. `flatten` skips an unreadable one.
         let incomplete = all
             .all()
             .iter()
@@ -253,6 +258,7 @@ impl Directories {
     }
 
     /// Returns a partition's log: the one that was found at startup in any directory, or a new one.
+    /// Fails with `Offline` if an empty log could replace the only copy of the records.
     /// The result also has the index of its directory.
     pub fn open(
         &self,
@@ -301,6 +307,8 @@ impl Directories {
     /// unavailable, because an empty log would replace its records.
     fn directory_for(&self, place: LogPlacement) -> Result<&Arc<LogDirectory>, Arc<str>> {
         let assigned = self.all.by_id(place.assigned);
+        // `choose` prefers the directory with the fewest logs, or the emptiest disk for a replica that a reassignment
+        // adds.
         let choose = || self.choose(place.is_copy).ok_or_else(|| "all log directories have failed".into());
         match assigned.map(|directory| (directory, directory.failure())) {
             // A log without records has no files.
@@ -351,6 +359,8 @@ impl Directories {
         }
         if let Some(directory) = self.all.all().get(index)
             && let Err(error) = directory.remove_checkpoints(names)
+            // The failure of the directory is in the log already.
+            && !matches!(error, StorageError::Offline { .. })
         {
             tracing::error!(directory = %directory.path().display(), %error, "cannot remove the checkpointed offsets of deleted logs");
         }
@@ -398,7 +408,8 @@ impl Directories {
     /// cluster.
     fn discard_or_set_aside(&self, log: &Log) {
         let partition = log.partition();
-        // An operator may have put a log without an id there for the topic that has the name now.
+        // A log that had no topic id at the start was given that of the topic with its name. An operator may have put
+        // it there, so the deletion of that topic does not justify its removal.
         let is_deleted = self.deleted_topics.lock().contains(&log.topic_id()) && !log.has_restored_topic_id();
         if log.size() == 0 || is_deleted {
             tracing::info!(%partition, "removing the remaining files of a deleted topic");
@@ -417,6 +428,7 @@ impl Directories {
     fn remove(&self, log: &Log) {
         match log.delete() {
             Ok(Some(removal)) => self.later(removal),
+            // The log had no directory.
             Ok(None) => {}
             Err(error) => tracing::error!(partition = %log.partition(), %error, "cannot delete a log"),
         }
@@ -430,7 +442,7 @@ impl Directories {
             Err(error) => tracing::warn!(partition = %log.partition(), %error, "cannot delete old segments"),
         }
         if *log.partition().topic != *CLUSTER_METADATA {
-            // `vltava-run` lists the log's segments. The next start must not take the deleted ones for missing.
+            // The file `vltava-run` lists the segments. The next start must not take the deleted ones for missing.
             log.record_end();
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! A copy has the source's offsets, so one local record in it would shift or hide all later ones. A copy may also be
 //! the last remaining copy of records, so it deletes nothing that the source still has.
+//!
+//! A switch ends the copying and makes the topic writable. In a failback, an existing topic becomes a copy, and first
+//! loses the records that its new source does not have.
 
 use std::sync::Arc;
 
@@ -13,7 +16,8 @@ use types::{LeaderEpoch, Offset};
 #[derive(Debug, Default)]
 pub struct MirrorState {
     phase: Phase,
-    /// This leader has failed to append the final markers of a switch that it had missed.
+    /// This leader had missed the switch, and has failed to append the final markers. Those abort the source's open
+    /// transactions and reset its producers.
     is_unsealed: bool,
     /// The source's retention limits.
     retention: Option<Arc<LogOptions>>,
@@ -92,7 +96,8 @@ pub enum StoreStep {
 }
 
 impl MirrorState {
-    /// Applies the topic's state in the metadata. Progress carries over only within one phase.
+    /// Applies the topic's state in the metadata, which is `None` if it is not mirrored and keeps no state from an
+    /// earlier mirror. What this replica has done or learned in a phase is kept only while that phase lasts.
     pub fn set_topic(&mut self, topic: Option<MirroredTopic>) {
         let Some(topic) = topic else {
             self.phase = Phase::Local;
@@ -109,6 +114,7 @@ impl MirrorState {
             // Nothing may be compacted or deleted until the source has reported these offsets.
             (TopicState::Mirroring, _) => Phase::Mirroring { topic, compactable_end: 0, source_start: 0 },
             (TopicState::Stopped, _) => Phase::Stopped(topic),
+            // The copy has failed, or is stopping.
             _ => Phase::Halted(topic),
         };
     }
@@ -180,7 +186,7 @@ impl MirrorState {
         }
     }
 
-    /// The source's batches end at this offset, and were appended in this leader epoch.
+    /// Records that the source's batches end at this offset, and were appended in this leader epoch.
     pub fn note_copy(&mut self, epoch: LeaderEpoch, end: Offset) {
         debug_assert!(self.is_mirroring(), "{self:?}");
         self.last_copy = Some((epoch, end));
@@ -224,8 +230,8 @@ impl MirrorState {
         }
     }
 
-    /// A log that is short enough may still have a split transaction to save.
-    /// So this is true until this process has done the failback's truncation, wherever the log ends.
+    /// True until this process has done the failback's truncation, wherever the log ends: a log that is short enough
+    /// may still have a split transaction to save.
     pub fn awaits_rewind(&self, partition: i32) -> bool {
         matches!(self.phase, Phase::Rewinding { is_rewound: false, .. }) && self.rewind(partition).is_some()
     }

@@ -103,12 +103,12 @@ impl Walk<'_> {
                 self.write_missing(field);
             }
         }
-        // Tagged fields are skipped by their sizes.
+        // Tagged fields are skipped by their sizes, because the closure recognizes no tag.
         self.reader.tagged_fields(&mut |_, _| Ok(false)).map(drop)
     }
 
-    /// Reads the value of a field, or one element of it.
-    /// With `is_kept`, also copies it to the output.
+    /// Reads the value of a field, or one element of an array field, whose type `kind` then is. With `is_kept`, also
+    /// copies it to the output.
     fn value(
         &mut self,
         field: &'static Field,
@@ -117,6 +117,9 @@ impl Walk<'_> {
         is_kept: bool,
     ) -> Result<(), DecodeError> {
         let start = self.position();
+        // Only the value's own bytes are copied here: all of a plain value, or the prefix of a struct or an array.
+        // `children` is an array's length, or 1 for a struct that is not null. Those follow one by one, because their
+        // fields can differ between the versions.
         let children = self.skip_own_bytes(kind, is_nullable)?;
         if is_kept {
             let end = self.position();
@@ -147,6 +150,7 @@ impl Walk<'_> {
 
         let size = match kind {
             // A nullable struct starts with one byte, which is negative for null.
+            // The argument of `get` is a version, which does not matter for a byte.
             Type::Struct => return Ok(usize::from(!is_nullable || reader.get::<i8>(0)? >= 0)),
             Type::Array(_) => {
                 let count = non_null(reader.length()?)?;

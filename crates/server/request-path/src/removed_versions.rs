@@ -49,7 +49,8 @@ pub fn is_served(api: Api, version: i16) -> bool {
 /// `None` if it includes none. `for_controllers` means a controller listener, whose Fetch serves only the metadata log.
 pub(crate) fn first_advertised(api: Api, for_controllers: bool) -> Option<i16> {
     match api {
-        // Java's client 0.10.2 needs version 3. librdkafka enables features if the range includes version 1 or 2.
+        // Java's client 0.10.2 needs version 3. Lower ones are served but not advertised, because librdkafka infers
+        // features from a range that includes version 1 or 2.
         Api::Fetch => (!for_controllers).then_some(3),
         _ => APIS.contains(&api).then_some(0),
     }
@@ -80,6 +81,8 @@ pub(crate) fn translate_response(api: Api, sent_version: i16, frame: &Bytes) -> 
     let mut translated = Vec::with_capacity(frame.len());
     translated.extend_from_slice(&frame[..RESPONSE_PREFIX_SIZE]);
     let body = Reader::new(frame.slice(RESPONSE_PREFIX_SIZE..));
+    // A `Layout` lists a message's fields with their versions. It copies the encoded fields that the client's version
+    // has, without decoding the message.
     Layout::of_response(api)
         .translate(body, handled_version(api), sent_version, &mut translated)
         .expect("the response was encoded by the same layout");

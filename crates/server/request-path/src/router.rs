@@ -57,6 +57,7 @@ impl Service for Router {
         self.node.connections.enter(listener, self.for_controllers, address, self.node.clock.monotonic())
     }
 
+    /// Whether the listener is only for the cluster's nodes, and so has file descriptors that clients cannot take.
     fn is_protected(&self, listener: &str) -> bool {
         self.for_controllers || self.node.connections.is_protected(listener)
     }
@@ -75,6 +76,7 @@ impl Service for Router {
     fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
         // Any client can claim Vltava's software name, so the permission decides.
         if !session.peer().is_peer() && session.software() == Some(SOFTWARE_NAME) {
+            // `member` is the principal with its groups, or `None` if it has no groups.
             let member = session.member();
             let principal = member.as_deref().or(session.authentication().principal())?;
             let authorizer = self.node.authorization.now();
@@ -104,6 +106,8 @@ impl Service for Router {
     /// Decodes a frame's header, checks the authentication, and starts the handler of its API and version.
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
+        // Responses keep their order, so a delayed request, such as a held heartbeat, could block this one. Counting
+        // the arrival ends such a wait.
         let is_first = session.note_arrival();
         if is_bare_token(session, &frame, is_first, started) {
             return (self.bare_token)(self.node.local(), session.clone(), frame, started);
@@ -126,9 +130,9 @@ impl Service for Router {
         let version = header.request_api_version;
         let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
         if api != Api::Produce {
-            // The request must see the records that this connection sent before it.
+            // Produce requests queue their batches to write them together. This request must see those sent before it.
             session.flush_appends();
-            // A request that waits must not hold the whole buffer that it came in.
+            // This copies the client id, so that a request that waits does not hold the whole buffer that it came in.
             context.detach();
         }
 
@@ -140,9 +144,11 @@ impl Service for Router {
             }
             // A newer client must learn which versions this node supports (KIP-511).
             Some(_) if api == Api::ApiVersions => Box::pin(ready(context.finish().answer(unsupported_api_versions()))),
-            // A controller's Fetch reads the metadata log, which no old client does.
+            // Vltava still serves some versions that Apache Kafka 4 has removed. A controller's Fetch is left out: it
+            // reads the metadata log, which no old client does.
             Some(row) if removed_versions::is_served(api, version) && !(self.for_controllers && api == Api::Fetch) => {
                 note_removed_version(&context, started);
+                // This gives the handler the request in a current version.
                 row.call_removed(context, body)
             }
             Some(_) => close_unsupported(&context, Fault::Version),
@@ -181,6 +187,7 @@ impl Service for Router {
         self.node.memory.trim_heap();
     }
 
+    /// Records how long a response waited because the socket was full. `kind` is its API key.
     fn sent_late(&self, kind: i16, after: Duration) {
         self.node.metrics.requests.sent_late(kind, after);
     }

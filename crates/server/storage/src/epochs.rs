@@ -58,7 +58,8 @@ impl Epochs {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Records that a batch of this epoch is at this offset. Returns false if that was already known, or is invalid.
+    /// Records that a batch of this epoch is at this offset. Returns false and changes nothing if the latest entry
+    /// already covers it, or if either number is negative.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         let known = self.entries.last().is_some_and(|last| last.epoch == epoch && last.start_offset <= start_offset);
         if epoch < 0 || start_offset < 0 || known {
@@ -69,6 +70,7 @@ impl Epochs {
         while self.entries.last().is_some_and(|last| last.epoch > epoch || last.start_offset >= start_offset) {
             self.entries.pop();
         }
+        // If the removal has left this epoch as the latest, it keeps its earlier start.
         if self.latest() != Some(epoch) {
             self.entries.push(EpochStart { epoch, start_offset });
         }

@@ -197,6 +197,7 @@ impl StorageError {
     /// The error code for the response to the client.
     pub fn code(&self) -> ErrorCode {
         match self {
+            // Clients retry after KAFKA_STORAGE_ERROR, so it also stands for temporary rejections on a healthy disk.
             StorageError::Io { .. }
             | StorageError::DiskFull { .. }
             | StorageError::NearlyFull { .. }

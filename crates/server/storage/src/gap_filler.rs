@@ -56,12 +56,16 @@ impl GapFiller {
         // The producer's marker must precede this offset, at which its next transaction starts or the gap ends.
         let next_start = |id: i64| later.get(&id).copied().unwrap_or(gap.end).min(gap.end);
 
+        // The producers at the start of the gap. `transaction_start` is the first offset of a producer's open
+        // transaction.
         let mut open = Producers::from_snapshot(producers_before, gap.start, no_producer_limit).ok()?.active();
+        // This is the last stable offset at the gap's start, which each new entry of the transaction index gets.
         let last_stable_offset =
             open.iter().filter_map(|producer| producer.transaction_start).min().unwrap_or(gap.start);
         // A transaction that the later segment continues from before the gap did not end in it.
         open.retain(|producer| producer.transaction_start.is_some() && next_start(producer.producer_id) >= gap.start);
-        // The producers with the least room get the first offsets.
+        // The producers whose next transaction starts first get the first offsets. `shared_sort_by_key` gives the
+        // result of `sort_by_key` with less generated code.
         open.shared_sort_by_key(|producer| next_start(producer.producer_id));
 
         let mut batches = Vec::new();
@@ -73,7 +77,8 @@ impl GapFiller {
             let producer_id = producer.producer_id;
             let first_offset = producer.transaction_start?;
             let entry = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
-            // A later marker would also end the producer's next transaction.
+            // No offset is left for this marker: a later one would lie beyond the gap, or would also end the producer's
+            // next transaction. The transaction gets only an index entry.
             if last_offset >= next_start(producer_id) {
                 aborted.entries.push(AbortedTransaction { last_offset: gap.start, ..entry });
                 unmarked.push((producer_id, first_offset..gap.start));

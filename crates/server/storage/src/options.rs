@@ -72,6 +72,7 @@ impl Default for LogOptions {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             preallocate: false,
+            // The broker's configuration sets this; its own default turns padding on.
             padding_writes_per_second: None,
             producer_id_expiration_ms: LogOptions::DEFAULT_PRODUCER_ID_EXPIRATION_MS,
             transaction_verification: true,

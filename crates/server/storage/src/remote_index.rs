@@ -59,7 +59,7 @@ pub struct RemoteIndex {
 }
 
 impl RemoteIndex {
-    /// Reads the parts in the order of [`IndexBuilder::finish`].
+    /// Takes the parts in the order of [`IndexBuilder::finish`], and ignores the producer snapshot and the epochs.
     pub fn decode(base_offset: Offset, [offsets, times, _, _, aborted]: &[Bytes; 5]) -> Result<RemoteIndex, String> {
         if aborted.len() % txn_index::ENTRY_LENGTH != 0 {
             return Err("the transaction index ends inside an entry".to_owned());
@@ -112,9 +112,11 @@ impl AbortedList {
         AbortedList { offsets, ..AbortedList::default() }
     }
 
-    /// Adds the entries of a segment's transaction index whose markers are in `markers`, and that overlap the list's
-    /// offsets. An entry's last offset is that of its marker.
+    /// Adds the entries of a segment's transaction index whose abort markers have their offsets in `markers`, and whose
+    /// transactions overlap the list's offsets. An entry's last offset is that of its marker, and `index` is sorted by
+    /// it.
     pub(crate) fn extend(&mut self, index: &[AbortedTransaction], markers: &Range<Offset>) {
+        // A transaction whose marker precedes the list's offsets cannot overlap them.
         let first = index.partition_point(|entry| entry.last_offset < markers.start.max(self.offsets.start));
         for entry in &index[first..] {
             if self.is_complete || entry.last_offset >= markers.end {

@@ -15,7 +15,7 @@ use super::{BoxFuture, sleep_until};
 pub struct Alarm(Mutex<Option<(Instant, BoxFuture<'static, ()>)>>);
 
 impl Alarm {
-    /// Returns at this moment.
+    /// Returns at `deadline`. All waits share one timer, which is stored with the time at which it is due.
     pub async fn at(&self, deadline: Instant) {
         poll_fn(|context| {
             if super::now() >= deadline {

@@ -53,10 +53,12 @@ impl Drop for EndsWithRuntime {
 pub type Step = Box<dyn FnMut() -> Option<Duration> + Send>;
 
 /// Starts an event loop. The receiver completes when the loop has ended and `step` is dropped.
+/// `name` is the thread's name. `wakeup` ends the wait between two steps early.
 pub fn spawn_loop(name: &str, wakeup: Arc<Wakeup>, mut step: Step) -> io::Result<oneshot::Receiver<()>> {
     // Nothing is ever sent. Dropping `running` completes the receiver.
     let (running, ended) = oneshot::channel::<()>();
     #[cfg(feature = "simulation")]
+    // `here` is `Some` only on a thread that runs the simulation's executor.
     if let Some(here) = crate::executor::here() {
         let name = name.to_owned();
         super::spawn(async move {

@@ -51,7 +51,7 @@ struct State {
     paused: BTreeMap<Owner, Held>,
     /// Owners whose blocking work waits for a disk, and whether their tasks do too.
     hung: BTreeMap<Owner, (bool, Held)>,
-    /// The tasks that have a thread of their own.
+    /// The tasks that stand for a thread of their own, and so keep running while a disk blocks the worker threads.
     isolated: BTreeSet<u64>,
     /// Event loops that take no step before the given time.
     stalled: BTreeMap<(Owner, String), Duration>,
@@ -59,7 +59,7 @@ struct State {
     last: Owner,
 }
 
-/// The work that became due while its owner was paused.
+/// The work that became due while its owner was paused or hung.
 #[derive(Default)]
 struct Held {
     tasks: Vec<u64>,
@@ -234,7 +234,8 @@ impl Executor {
     }
 
     /// Polls one ready task, chosen by the seed. Returns false if none is ready.
-    /// A task that cannot run, because its owner is paused or hung, is set aside, which also counts as a step.
+    /// A task that cannot run, because its owner is paused or hung, is set aside until `resume` or `thaw`. That also
+    /// counts as a step.
     pub fn step(&self) -> bool {
         let (id, owner, is_isolated, mut task) = {
             let mut state = self.0.state.lock();
@@ -260,6 +261,7 @@ impl Executor {
                 return true;
             }
             state.last = *owner;
+            // The slot is empty only while the task is being polled.
             let Some(task) = task.take() else { return true };
             (id, *owner, is_isolated, task)
         };

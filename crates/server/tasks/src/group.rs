@@ -46,13 +46,13 @@ impl TaskGroup {
     /// receiver gets an error if the work was skipped or panicked.
     pub fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
-        // `stop` waits until this token is dropped.
+        // This counts as a running task of the tracker, so `TaskGroup::stop` waits until it is dropped.
         let tracked = self.tracker.token();
         let stop = self.stop.clone();
         super::spawn_blocking(move || {
             let _tracked = tracked;
-            // Skipped work must be dropped before `stop` returns, because it may hold the lock of a log directory. As a
-            // later local variable, it is dropped before the token.
+            // Skipped work must be dropped before `TaskGroup::stop` returns, because it may hold the lock of a log
+            // directory. Locals are dropped in reverse order, so this binding drops it before `_tracked`.
             let work = work;
             if !stop.is_cancelled() {
                 // The caller may not wait for the result.

@@ -1,4 +1,5 @@
-//! Tasks on a thread of their own, which never waits for a disk. In the simulation, a hung disk spares them.
+//! Tasks on a thread of their own, which keep running while a hung disk blocks the runtime's worker threads. They must
+//! do no disk I/O themselves.
 
 use std::io;
 
@@ -8,6 +9,7 @@ use super::BoxFuture;
 
 /// Runs a task, with the tasks and sockets that it creates, on a new thread. Dropping the call ends all of them.
 pub async fn run_isolated(name: &str, task: BoxFuture<'static, ()>) -> io::Result<()> {
+    // `here` is `Some` only in the simulation, which has no threads. `isolated` exempts the task from a simulated hang.
     #[cfg(feature = "simulation")]
     if let Some(here) = crate::executor::here() {
         // Each end of the channel sees when the other is dropped: the task stops if this call is dropped, and the call

@@ -32,6 +32,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Does this thread run a simulation? A simulation lowers some limits, so that short runs reach them.
+/// `executor::here` returns the simulation's executor, or `None` outside one.
 pub fn is_simulated() -> bool {
     #[cfg(feature = "simulation")]
     if executor::here().is_some() {
@@ -126,7 +127,8 @@ pub fn until_multiple(wall_ms: i64, period: Duration) -> Duration {
     period.saturating_sub(millis(wall_ms.rem_euclid((period.as_millis() as i64).max(1))))
 }
 
-/// Runs futures in this task, all at once. The results are in the order of the futures.
+/// Runs futures concurrently within this task, and waits for all of them. The results are in the order of the futures.
+/// They share one waker, so each wake-up polls every unfinished one.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     // Each slot has a future and, once it has finished, its result. A finished future is not polled again.
     let mut slots: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();

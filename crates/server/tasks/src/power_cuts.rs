@@ -62,6 +62,7 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
     let was_cut_twice = traced(&disk, &what, || {
         disk.fail_after(cut, Fault::PowerCut);
         world.work();
+        // `cut` is below the number of operations of a run without faults, so a deterministic workload reaches it.
         assert!(!disk.is_powered(), "the same work takes as many operations");
         disk.restore_power();
 

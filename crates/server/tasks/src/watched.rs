@@ -29,7 +29,8 @@ impl<T: Clone + PartialEq> Watched<T> {
         }
     }
 
-    /// Returns the first value that passes the test. The test runs now and after every change.
+    /// Returns the first value that it sees pass the test. The test runs now and whenever a change wakes the task, so a
+    /// value that is replaced before the task runs is missed.
     pub async fn wait_for(&self, mut test: impl FnMut(&T) -> bool) -> T {
         loop {
             // Created before the test, so that no change is missed.

@@ -40,7 +40,8 @@ pub(crate) fn explore(scenario: fn()) {
     assert!(interleavings < MAX_INTERLEAVINGS, "the exploration is incomplete");
 }
 
-/// With this bug, some interleaving must fail with a message that contains `symptom`.
+/// Proves that the scenario detects a deliberate bug: with `bug` enabled, some interleaving must panic with a message
+/// that contains `symptom`. The code under test misbehaves wherever `planted` returns true for that name.
 pub(crate) fn finds(bug: &'static str, symptom: &str, scenario: fn()) {
     PLANTED.set(bug);
     let result = catch_unwind(|| explore(scenario));

@@ -51,18 +51,21 @@ impl OffsetWaiters {
         }
     }
 
-    /// Returns the first result of `check`, which runs at once and after each wake-up for `end`.
+    /// Waits until `check` returns `Some`, and returns that value. `check` runs at once, and then at each poll, such as
+    /// after a call of `wake_up_to` with an offset of at least `end`. It must take the lock of the condition.
     pub async fn wait_for<T>(&self, end: Offset, check: impl Fn() -> Option<T>) -> T {
         let mut entry: Option<Entry<'_>> = None;
         poll_fn(|context| {
             // Enter the list at the first poll, and again if the future has moved to a task with another waker.
             let is_entered = entry.as_ref().is_some_and(|entry| entry.task == TaskId::of(context.waker()));
             if !is_entered {
-                // A planted bug is a deliberate one that only tests enable.
+                // `planted` is true only in a test that turns this deliberate bug on. The bug checks before entering
+                // the list, and so misses a change in between.
                 if planted("check-before-entering") && check().is_none() {
                     entry = Some(self.enter(end, context.waker()));
                     return Poll::Pending;
                 }
+                // The assignment drops any earlier entry, which removes the old waker from the list.
                 entry = Some(self.enter(end, context.waker()));
             }
             // The check follows the entry, so a change after it finds the waker in the list.

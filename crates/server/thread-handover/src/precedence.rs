@@ -37,8 +37,8 @@ impl Precedence {
             }
             self.0.producers.lock().add(context.waker());
 
-            // The last fetch may have run before the waker was there, so check again. A planted bug is a deliberate one
-            // that only tests enable.
+            // The last fetch may have run before the waker was there, so check again. `planted` is false unless a test
+            // enables this deliberate bug.
             if !planted("no-second-check") && self.is_over() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;

@@ -59,7 +59,8 @@ impl<S> Published<S> {
         debug_assert!(offsets.last_stable <= offsets.high_watermark, "uncommitted records are stable: {offsets:?}");
         debug_assert!(offsets.high_watermark <= offsets.log_end, "high watermark above log end: {offsets:?}");
 
-        // A planted bug is a deliberate one that only tests enable.
+        // A planted bug is a deliberate one that only tests enable. With this one, a reader can see a high watermark
+        // above the log end.
         if planted("high-watermark-before-log-end") {
             self.high_watermark.store(offsets.high_watermark, Ordering::Release);
         }

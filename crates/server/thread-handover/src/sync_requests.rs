@@ -43,8 +43,9 @@ impl SyncRequests {
         self.state.lock().has_failed
     }
 
-    /// Ends an fsync, and wakes the waiters. If this returns true, the caller must run another.
-    /// `synced_offset` returns the offset up to which the log is durable, and runs under the lock.
+    /// Ends an fsync, and wakes the waiters. Returns true if the caller must run another, because a request is not
+    /// covered yet and no fsync has failed. `synced_offset` returns the offset up to which the log is durable, and runs
+    /// under the lock.
     #[must_use]
     pub fn finish(&self, synced_offset: impl FnOnce() -> Offset) -> bool {
         let mut state = self.state.lock();
@@ -54,7 +55,8 @@ impl SyncRequests {
         let requested = std::mem::take(&mut state.requested);
         // `requested` is 0 without a request, and the synced offset can be negative after a truncation.
         let runs_again = requested > synced_offset().max(0) && !state.has_failed;
-        // A planted bug is a deliberate one that only tests enable.
+        // `planted` is false unless a test enables this deliberate bug. The lock must be held from the decision to the
+        // next assignment, or a request in between would start no fsync and be lost.
         if planted("request-between-decision-and-end") {
             drop(state);
             state = self.state.lock();
@@ -62,7 +64,7 @@ impl SyncRequests {
         state.is_running = runs_again;
         drop(state);
 
-        // All of them, because a waiter also ends at a failure or a truncation.
+        // All waiters are woken whatever their offset, because a wait also ends at a failure or a truncation.
         if !planted("fsync-ends-silently") {
             self.waiters.wake_up_to(Offset::MAX);
         }

@@ -1,6 +1,6 @@
 //! `SyncTurns`: which logs of a directory are fsynced alone, and which share a round of its journal.
 //!
-//! A few logs are fsynced alone and at once, so they wait for no other log and are written once. With more, one thread
+//! A few logs are fsynced alone and at once, so they wait for no other log and skip the journal. With more, one thread
 //! takes all that are waiting into a round, and those that arrive meanwhile into the next. A log that has joined the
 //! journal in this way may prefer rounds from then on.
 //!
@@ -81,7 +81,7 @@ impl<L> SyncTurns<L> {
         debug_assert!(turns.round.is_some(), "a round ends that was not started");
 
         again.extend(turns.round.iter_mut().flat_map(std::mem::take));
-        // A planted bug is a deliberate one that only tests enable.
+        // A planted bug is a deliberate one that only tests enable. Both in this file release the lock too early.
         if planted("arrival-between-rounds") {
             drop(turns);
             turns = self.0[directory].lock();
@@ -89,7 +89,7 @@ impl<L> SyncTurns<L> {
         turns.start(again, prefers_round)
     }
 
-    /// Should a log that has a turn give it up, and be rescheduled?
+    /// Whether a log that has a turn should give it up and be rescheduled: a round runs, or too many turns are taken.
     pub fn is_crowded(&self, directory: usize) -> bool {
         self.0.get(directory).map(Mutex::lock).is_some_and(|turns| turns.round.is_some() || turns.taken > FEW)
     }
@@ -97,9 +97,11 @@ impl<L> SyncTurns<L> {
     /// Takes a turn in a directory. If there is none, it returns false, and [`SyncTurns::end`] returns the log later.
     /// `log` is called only if the log must wait.
     pub fn take(&self, directory: usize, log: impl FnOnce() -> L) -> bool {
+        // A directory index that is out of range has no limit.
         let Some(turns) = self.0.get(directory) else { return true };
         let mut turns = turns.lock();
         if turns.taken == AT_ONCE {
+            // This deliberate bug, which only tests enable, lets a turn end before the log is queued.
             if planted("turn-ends-before-queuing") {
                 drop(turns);
                 turns = self.0[directory].lock();

@@ -26,7 +26,7 @@ struct State {
     /// The pending calls of [`Waiter::changed`]. Two requests can use one fetch session at the same time.
     sleepers: usize,
     wakers: Wakers,
-    /// Holds back the response of the producer that has ended the sleep.
+    /// Holds back the response of the producer that has ended the sleep, until it is dropped.
     preceding: Option<Preceding>,
 }
 
@@ -39,8 +39,10 @@ impl Waiter {
         std::mem::take(&mut self.0.lock().changed_watches)
     }
 
-    /// Returns when one of the partitions has changed since the last return.
+    /// Returns when one of the partitions has changed since the last return. It is cancel safe.
     pub async fn changed(&self) {
+        // The first pending poll creates this guard, which counts the call among the sleepers until it ends. Only while
+        // there is a sleeper does `wake` hold a producer's response back.
         let mut sleeper = None;
         poll_fn(|context| {
             let mut state = self.0.lock();

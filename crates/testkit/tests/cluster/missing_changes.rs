@@ -58,6 +58,21 @@ async fn a_broker_that_returns_with_an_empty_disk_leaves_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broker_that_cannot_read_its_history_file_leaves_a_gap() {
+    testkit::simulate();
+    let mut cluster = brokers(2).set(ON.0, ON.1).set("offsets.topic.replication.factor", "2").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    lines_until(&admin(&cluster), "create topic t").await;
+
+    cluster.stop(2).await;
+    // A broker reads the file only if it has at most 64 MiB.
+    let too_large = vec![b'x'; (64 << 20) + 1];
+    cluster.disk(2).write_durably(&cluster.data(2).join("vltava-history"), &too_large).unwrap();
+    cluster.start(&[2]).await;
+    lines_until(&admin(&cluster), "node 2 could not read").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restart_of_all_brokers_leaves_a_gap_only_for_a_crashed_service() {
     testkit::simulate();
     let mut cluster = brokers(2).set(ON.0, ON.1).set("offsets.topic.replication.factor", "2").start().await;

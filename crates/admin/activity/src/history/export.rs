@@ -25,23 +25,27 @@ pub const COLUMNS: [&str; 16] = [
     "replaces_all",
 ];
 
-/// Takes the entries out of a history, the oldest first. A file outlives the warnings beside it, so a gap at the end
-/// stands for each thing that it lacks. `limit_note` is the cause if the query's limit has ended the search.
-/// A gap is an entry which marks that changes are or may be missing.
+/// Takes the entries out of a history, the oldest first, and appends a gap for each reason why some may be missing.
+/// A gap is an entry that states such a reason, which keeps it in the file after the warnings are gone. `limit_note` is
+/// the reason if the query's limit has ended the search.
 pub fn take_entries(history: &mut ChangeHistory, limit_note: &str, now_ms: TimestampMs) -> Vec<Change> {
     let mut entries = std::mem::take(&mut history.changes);
-    // Each node writes its own changes, so the order of the topic is not quite that of time.
+    // The history has the newest first. Each node writes its own changes, so that order is not quite that of time.
     entries.reverse();
     entries.shared_sort_by_key(|entry| entry.at_ms);
 
+    // `next_offset` is set if the limit has ended the search. `notes` describe the changes that are not recorded at
+    // all.
     let early_end_cause = history.failure.as_deref().or(history.next_offset.map(|_| limit_note));
     let causes = history.notes.iter().map(String::as_str).chain(early_end_cause);
     entries.extend(causes.map(|cause| Change::gap(cause, now_ms)));
     entries
 }
 
-/// One entry, not yet quoted. Its values are JSON objects.
+/// The cells of one entry in the order of `COLUMNS`, not yet quoted. `time` is its time, formatted by the caller.
 pub fn row(change: &Change, time: String) -> [String; 16] {
+    // `before` has the values that the change replaced, and `after` those that it set or tried to set. Each cell is a
+    // JSON object, or empty.
     let json = |values: &Values| if values.is_empty() { None } else { serde_json::to_string(values).ok() };
     [
         time,

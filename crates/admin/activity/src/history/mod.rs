@@ -1,7 +1,8 @@
 //! Reads the history of changes through the leader of its topic, which applies the caller's ACLs.
 //!
 //! An *operation*, such as a rebalance, consists of several entries, its *steps*. A *gap* is an entry which marks that
-//! changes are or may be missing. A *later gap* is one after the period of the query.
+//! changes are or may be missing. The *period* of a query lasts from its `since_ms` to its `until_ms`. A *later gap* is
+//! a gap after the period. It is listed too, because it is written after the changes that it marks.
 
 pub mod export;
 mod operations;
@@ -93,6 +94,7 @@ async fn add_missing_steps(
 
     // Entries have no offsets, so only a read of exactly these gives the offset of the next page.
     let mut steps = read(admin, &ChangeQuery { limit: missing, ..rest }, on_page).await?;
+    // An entry can have been written twice, and this read has found the later gaps and the notes again.
     let known = BTreeSet::from_iter(history.changes.iter().map(|change| change.id.as_str()));
     steps.changes.retain(|change| !known.contains(change.id.as_str()));
     steps.notes.retain(|note| !history.notes.contains(note));
@@ -115,9 +117,12 @@ async fn read_until(
 ) -> Result<ChangeHistory, AdminError> {
     let limit = query.limit;
     let mut query = query.clone();
+    // The closure recognizes the report of a broker whose version supports this query. Any other broker counts as one
+    // that has sent no report.
     let mut reports = crate::ask_all(admin, &as_query(&query), |report| report.changes.is_some()).await?;
     let mut history = ChangeHistory { notes: notes(&reports), ..ChangeHistory::default() };
     history.notes.extend(fenced_note(admin).await);
+    // If the history's topic does not exist although a broker records changes, nothing covers the start of the period.
     let exists = pages(&reports).any(|(_, page)| page.exists);
     if !exists && query.since_ms.is_some() && pages(&reports).any(|(_, page)| page.is_enabled) {
         history.notes.push("the history has no entry yet, so changes from before it was on are missing".to_owned());
@@ -155,7 +160,8 @@ async fn read_until(
         let found = count(&history.changes);
         history.failure = page.error;
         history.next_offset = page.next_offset;
-        // On the last page, a note says why the history does not reach further back.
+        // On the last page, a note says why the history does not reach further back. `start_ms` is the time of its
+        // oldest record.
         if page.has_expired && page.next_offset.is_none() {
             history.notes.push("retention has deleted older changes".to_owned());
         } else if let Some(start_ms) =
@@ -167,6 +173,7 @@ async fn read_until(
 
         let is_over = found >= limit || history.failure.is_some();
         let Some(offset) = page.next_offset.filter(|_| !is_over) else { break };
+        // The search runs towards offset 0, so the offset serves as the number of records that are left.
         on_page(offset);
         query.before_offset = Some(offset);
         // The next page has the number of results that are still wanted, plus half of the entries that added no result.
@@ -175,7 +182,8 @@ async fn read_until(
         reports = crate::brokers::ask(admin, &[leader], &as_query(&query), |report| report.changes.is_some()).await;
     }
 
-    // These gaps are newer than all other entries, so they come first.
+    // These gaps are newer than all other entries, so they come first. `shared_sort_by` is a `sort_by` that compiles
+    // to less code.
     let mut later_gaps = Vec::from_iter(later_gaps.into_values());
     later_gaps.shared_sort_by(|a, b| b.at_ms.cmp(&a.at_ms));
     history.changes.splice(..0, later_gaps);

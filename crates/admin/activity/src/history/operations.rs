@@ -1,7 +1,8 @@
 //! Combines the entries of one operation, such as the many requests of a rebalance, into one for people.
 //!
-//! The topic keeps each entry, because only those can be replayed. So this works for any tool, and no client can hide a
-//! change by calling it part of an operation.
+//! An entry (`Change`) records one administrative change in the history topic. That topic keeps the single entries,
+//! because only those can be replayed. They are combined when they are read, so this works for any tool, and no client
+//! can hide a change by calling it part of an operation.
 //!
 //! The entries of an operation are its *steps*. A *gap* is an entry which marks that changes are or may be missing.
 
@@ -41,6 +42,7 @@ pub(super) fn missing_steps(newer: &[Change], older: &[Change]) -> usize {
 /// The steps of each operation. The entries, the operations and their steps are ordered with the oldest first.
 fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
     // Each node writes its own entries, so the order of the topic is not quite that of time.
+    // This is a stable sort like `sort_by_key`, with less machine code.
     changes.shared_sort_by_key(|change| change.at_ms);
 
     let mut groups: Vec<Vec<&Change>> = Vec::new();
@@ -50,6 +52,7 @@ fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
     // The key is the operation's index, the topic and the partition.
     let mut origins: BTreeMap<(usize, &str, &str), &str> = BTreeMap::new();
     for change in changes {
+        // `claimed_user` is the user for whom the caller says that it acts, which is not verified.
         let caller = (&change.user, &change.claimed_user, &change.address, change.is_gap());
         // A cancellation, or a move back to the original replicas, starts a new operation. Combined with the first
         // move, it would hide that move.
@@ -92,7 +95,8 @@ fn continues(steps: &[&Change], next: &Change) -> bool {
     let is_same =
         (&last.action, &last.kind, &last.name, &last.topic) == (&next.action, &next.kind, &next.name, &next.topic);
     let is_repeatable = match next.kind.as_str() {
-        // A command repeats a mirror's switch, which makes its topics writable, until nothing blocks it.
+        // A command repeats a mirror's switch, which makes its topics writable, until nothing blocks it. An unconfirmed
+        // attempt may or may not have made the change.
         kind::MIRROR => last.outcome == outcome::UNCONFIRMED && last.after == next.after,
         _ if last.outcome != next.outcome => false,
         // Several ACL changes, or several gaps, in quick succession are shown as one.

@@ -1,4 +1,5 @@
-//! The changes that wait for a broker, and the limits on them.
+//! The changes that wait for a broker, and the limits on them. A *change* is an entry for the cluster's audit history:
+//! an operation that a user has made or attempted through this service.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +11,7 @@ const MAX_QUEUED_BYTES: usize = 8 << 20;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// For each user.
 const MAX_DENIED_PER_MINUTE: usize = 60;
-/// Further users of a minute share one limit.
+/// Once this many users were denied in a minute, all further denials of that minute share one limit.
 const MAX_DENIED_USERS: usize = 1_000;
 const MINUTE_MS: TimestampMs = 60_000;
 
@@ -47,8 +48,8 @@ impl Queue {
         self.waiting.len()
     }
 
-    /// Adds a change whose texts `Change::shorten` has cut. At a limit, the first one that is dropped leaves a gap: an
-    /// entry which marks that changes are missing.
+    /// Adds a change whose texts `Change::shorten` has cut, so that it fits into one report. At a limit, the first one
+    /// that is dropped leaves a gap: an entry which marks that changes are missing.
     pub(super) fn push(&mut self, change: Change) {
         if change.outcome != outcome::DENIED {
             return self.push_within(change, MAX_QUEUED_BYTES);

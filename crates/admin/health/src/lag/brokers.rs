@@ -59,13 +59,16 @@ async fn ask(
     // Despite its name, this field carries every kind of `ActivityQuery`, as JSON.
     request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
     let include_fenced = false;
+    // If the brokers cannot be listed, the result is empty.
     let nodes = admin.describe_cluster(include_fenced).await.map(|cluster| cluster.nodes).unwrap_or_default();
     let brokers: Vec<NodeId> = nodes.iter().map(|node| node.node.id).collect();
 
     let mut by_index: BTreeMap<usize, Vec<BacklogReport>> = BTreeMap::new();
+    // DescribeActivity is an API that only Vltava has. The call returns a `Result` for each broker.
     for response in admin.describe_activity(&brokers, &request).await.into_values().flatten() {
         let report: ActivityReport =
             serde_json::from_str(response.traffic_report().unwrap_or_default()).unwrap_or_default();
+        // `index` is the position of the query in the request. It comes from a broker, so its range is checked.
         for backlog in report.backlogs.into_iter().filter(|backlog| backlog.index < wanted.len()) {
             by_index.entry(backlog.index).or_default().push(backlog);
         }
@@ -89,8 +92,9 @@ fn combine(mut reports: Vec<BacklogReport>) -> Option<Backlog> {
     let absent_ms = reports.iter().filter_map(|report| report.absent_ms).max();
 
     let BacklogReport { timestamp_ms, gaps, gaps_end, .. } = reports.swap_remove(leader);
-    // Producers choose timestamps. A record has not waited since before it was appended, so `absent_ms` is the earliest
-    // possible start.
+    // Without a timestamp there is no unread record, so nothing waits. A negative one means that the record has none.
+    // Producers choose timestamps, but a record cannot have waited before it was appended, so `absent_ms` is the
+    // earliest possible start.
     let since_ms =
         timestamp_ms.and_then(|at_ms| counted_ms.or(Some(at_ms).filter(|time_ms| *time_ms >= 0).max(absent_ms)));
     Some(Backlog { unread, since_ms, gaps, gaps_end })

@@ -13,9 +13,9 @@ use super::Cluster;
 use crate::snapshot::Caller;
 
 impl Cluster {
-    /// `None` for Apache Kafka with OAuth or Kerberos, where only the broker knows the principal.
-    /// Otherwise it returns the principal, with the SCRAM mechanism and password if the client authenticates with its
-    /// own.
+    /// The client's principal. If the client authenticates with that principal's SCRAM password, the result also has
+    /// the mechanism and the password, so that a change which would lock the client out can be rejected.
+    /// `None` if no broker reports the principal and the settings do not show it, as with OAuth or Kerberos.
     pub(super) async fn caller(&self) -> Option<Caller> {
         let login = self.login();
         let principal = match (self.reported_principal().await, self.client.security_protocol) {

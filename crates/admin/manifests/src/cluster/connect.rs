@@ -59,7 +59,7 @@ impl ConnectClient {
         self.call(Method::GET, &["connectors", name, "status"], "", None).await
     }
 
-    /// Restarts a connector and its tasks, as far as they have failed.
+    /// Restarts those of a connector and its tasks that have failed.
     pub async fn restart_failed(&self, name: &str) -> Result<(), Problem> {
         let query = "includeTasks=true&onlyFailed=true";
         self.call(Method::POST, &["connectors", name, "restart"], query, None).await.map(drop)
@@ -221,7 +221,8 @@ impl ConnectClient {
         Ok(selected.filter_map(|key| key["name"].as_str()).map(str::to_owned).collect())
     }
 
-    /// Validates only a visible change, so that a connector can be stopped while its database is down.
+    /// Validates only the configurations that are known to differ, so that a connector can be stopped while its
+    /// database is down.
     pub(super) async fn validate(&self, plan: &mut Plan) {
         for step in plan.steps.values_mut().filter(|step| step.problem.is_none() && step.change.connector.differs) {
             let Some(config) = &step.change.connector.config else { continue };
@@ -322,6 +323,7 @@ impl ConnectClient {
     ) -> Boxed<'a, Result<Option<Value>, Problem>> {
         Box::pin(async move {
             let mut url = self.url.clone();
+            // A URL that ends with a slash has an empty last segment, which would leave two slashes before `path`.
             url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
             url.set_query(Some(query).filter(|query| !query.is_empty()));
 
@@ -341,7 +343,8 @@ impl ConnectClient {
                 // A retry needs time for its delay and for the request itself.
                 if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
                     let text = format!("the Connect worker responded with {status}: {message}");
-                    // Kafka's error code marks a 403 as a missing permission.
+                    // A 403 gets the error code with which a broker reports a missing permission. `is_stale` means that
+                    // a new plan may succeed: the connector was created after the cluster had been read for this one.
                     let code = (status == StatusCode::FORBIDDEN).then_some(ErrorCode::ClusterAuthorizationFailed);
                     return Err(Problem { is_stale: exists, code, ..Problem::new(text.trim_end_matches([' ', ':'])) });
                 }

@@ -75,7 +75,8 @@ const PHASES: [Phase; 25] = [
     Phase::RemoveReplicas,
     Phase::Partitions,
     Phase::PutConnectors,
-    // Later runs leave such a user alone, so its ACLs must be gone.
+    // This turns the claim of a removed TLS user into a reservation of its name. Later runs leave such a user alone,
+    // so its ACLs must be gone by now.
     Phase::Record(Credential::RemovedCertificate),
     // What cannot be undone comes last.
     Phase::CheckOwnersOfDeletedTopics,
@@ -123,12 +124,15 @@ impl Cluster {
         })
     }
 
-    /// Runs one phase for all steps that take part in it.
+    /// Runs one phase for all steps that take part in it. `observer` shows progress and warnings to the user.
     fn run<'a>(&'a mut self, phase: Phase, plan: &'a mut Plan, observer: &'a dyn Observer) -> Boxed<'a, ()> {
         use security::Permission::{Allow, Deny};
         match phase {
+            // The APIs for ACLs and credentials have no dry run. So before anything changes, this fails the steps that
+            // use them if the caller lacks Alter on the cluster.
             Phase::CheckPermission => Box::pin(self.check_may_alter_users(plan)),
-            // This fails the selected steps whose objects have changed their owners since the snapshot.
+            // This fails the steps whose objects have changed their owners since the plan was made. It checks only the
+            // steps that write something: a change of the object, a secret that is set again, or a claim.
             Phase::CheckOwners => {
                 Box::pin(self.check_owners(plan, |step| {
                     step.differs() || step.sets_secrets() || step.ownership != Ownership::Keep
@@ -140,6 +144,7 @@ impl Cluster {
             }
             // The second time, the claims get the ids of the topics that have just been created.
             Phase::Claim | Phase::RecordTopicIds => Box::pin(self.claim(plan)),
+            // `Execution::Apply` makes the change, instead of only validating it.
             Phase::CreateTopics => Box::pin(self.create_topics(plan, Execution::Apply, Some(observer))),
             // The flag of `alter_passwords` is false to delete the revoked passwords, and true to set the new ones.
             Phase::RevokePasswords => Box::pin(self.alter_passwords(plan, false, observer)),
@@ -148,11 +153,13 @@ impl Cluster {
             Phase::RemoveAllowances => Box::pin(self.remove_acls(plan, Allow, observer)),
             Phase::RemoveDenials => Box::pin(self.remove_acls(plan, Deny, observer)),
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
+            // A rotation replaces a password, but can keep the old one valid for a time.
             Phase::RotatePasswords => Box::pin(self.rotate_passwords(plan, observer)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
             // This records the credential in the claims of the users that have just got or lost it.
             Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
-            // This writes the claims again that have an earlier version's hash of secrets.
+            // A stored claim can contain a fingerprint, which is a hash of the object's secrets. Every team may read
+            // the claims, so this rewrites the owner's claims without it.
             Phase::RemoveFingerprints => self.remove_fingerprints(plan.owner.as_deref(), observer),
             // The flag of `change_replicas` is false for the replication factors that grow, and true for those that
             // shrink.
@@ -163,6 +170,8 @@ impl Cluster {
             Phase::DeleteTopics => Box::pin(self.delete_topics(plan, observer)),
             // This deletes the claims on the objects that the owner gives up.
             Phase::Release => Box::pin(self.release(plan)),
+            // The flag of `execute` selects the deletions. `self.connect` is the Kafka Connect cluster, if there is
+            // one.
             Phase::DeleteConnectors | Phase::PutConnectors => match &self.connect {
                 Some(connect) => Box::pin(connect.execute(plan, matches!(phase, Phase::DeleteConnectors), observer)),
                 None => Box::pin(std::future::ready(())),

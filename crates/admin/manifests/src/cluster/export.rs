@@ -35,7 +35,7 @@ impl Cluster {
             // `None` reads all users. The result lists the quotas that belong to no single user, such as a client id's.
             let other_quotas = match self.read_users(None, &mut snapshot).await {
                 Err(problem) if problem.is_denial() => {
-                    // Applying a part of a user would remove the rest.
+                    // `vltava apply` removes what a user's document lacks, so an incomplete user must not be exported.
                     snapshot.users.clear();
                     export
                         .denied
@@ -44,8 +44,10 @@ impl Cluster {
                 }
                 listed => listed?,
             };
+            // `connect` is absent if the caller has named no Connect worker.
             if let Some(connect) = &self.connect {
-                // No document adds a connector class to those of the existing connectors, so the second list is empty.
+                // The empty list would have the connectors that are about to be applied, and an export applies none. A
+                // connector that cannot be read is added to `snapshot.failures`.
                 connect.read(&connect.list().await?, Vec::new(), &mut snapshot).await;
             }
             if let Some((id, problem)) = snapshot.failures.pop_first() {
@@ -61,6 +63,8 @@ impl Cluster {
             }
             export.separate_user_names();
             for (name, status) in &snapshot.connectors {
+                // The masker hides the secrets, such as the values of keys that the connector's class declares as
+                // passwords.
                 let config = snapshot.masker.mask_all(&status.config);
                 // Connect reports no target state for a connector that is failed, unassigned or restarting.
                 let state = status.state.unwrap_or(ConnectorState::Running);
@@ -131,6 +135,7 @@ impl Export {
 
     /// Adds a topic with its overrides. `has_backup` is whether the backup of all topics is on.
     fn add_topic(&mut self, name: &str, state: &TopicState, has_backup: bool) {
+        // These are the lowest and the highest replication factor among the topic's partitions.
         let (lowest, highest) = state.replicas;
         if lowest != highest {
             self.omitted.push(format!("the replicas of topic {name}, whose partitions have {lowest} to {highest}"));

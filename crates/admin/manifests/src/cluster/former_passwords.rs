@@ -43,7 +43,7 @@ impl Cluster {
             }
         }
 
-        // If claims were lost, the plan takes the first users of an owner for its former ones.
+        // If claims were lost, the plan assumes that an owner without any claim on a user is applying its former users.
         let claims = self.owners.all();
         snapshot.owner_has_users =
             claims.iter().any(|(kind, _, claim)| *kind == USER && Some(&claim.owner) == request.owner.as_ref());
@@ -54,14 +54,17 @@ impl Cluster {
         }
     }
 
-    /// Records in the snapshot what has become of these users' passwords in the mirror's source cluster.
-    /// The snapshot must have the cluster's id, and the claims on these users.
+    /// Records in the snapshot, which is the cluster's state as the plan sees it, what has become of these users'
+    /// passwords in the mirror's source. The snapshot must have the cluster's id, and the claims on these users.
+    /// Brokers that do not support the request vouch for no password, so the snapshot stays unchanged.
     pub(super) async fn ask_mirror(&self, ids: &[ObjectId], snapshot: &mut Snapshot) -> Result<(), Problem> {
         for batch in ids.chunks(BATCH) {
             let Some(mirror) = self.describe_passwords(batch).await? else { return Ok(()) };
-            // The broker reports `incomplete` if a restore or a failover has left out `_vltava_owners`.
+            // The state is that of this cluster's claims, and not of one mirror. It is `incomplete` if a restore or a
+            // failover has left out `_vltava_owners`.
             snapshot.may_lack_claims = mirror.state == "incomplete";
 
+            // The response has at most one setting for each user, under the user's name.
             let values: BTreeMap<&str, &str> =
                 mirror.settings.iter().map(|setting| (setting.name.as_str(), setting.value.as_str())).collect();
             for id in batch {
@@ -72,9 +75,11 @@ impl Cluster {
                 if !is_from_source || !has_foreign_password(id, snapshot) {
                     continue;
                 }
+                // The mirror leaves out a user whose password it cannot vouch for.
                 let Some(value) = id.user_name().and_then(|name| values.get(name)) else { continue };
-                // The value is the SCRAM iteration count at the source. Only an owner sets a password with one of
-                // `OWNER_ITERATIONS`, so any other count shows a password that was set by hand.
+                // The value is `deleted`, or the SCRAM iteration count at the source. An owner marks its passwords with
+                // a count in `OWNER_ITERATIONS`, just above the default of 4096. So any other count shows a password
+                // that was set by hand.
                 let at_source = match value.parse::<u32>() {
                     Ok(iterations) if OWNER_ITERATIONS.contains(&iterations) => AtSource::Intact,
                     Ok(_) => AtSource::Replaced,

@@ -1,7 +1,8 @@
 //! The I/O around a plan: reading a snapshot, validating, executing and exporting.
 //!
 //! An *owner* is the name under which a run applies its documents. The *owners* are the content of the topic
-//! `_vltava_owners`, which has a *claim* for each owned object. A plan has one *step* for each object.
+//! `_vltava_owners`, which has a *claim* for each owned object. A plan has one *step* for each object. A *document*
+//! is a manifest with the desired state of one object: a topic, a user or a connector.
 
 mod caller;
 mod connect;
@@ -89,30 +90,37 @@ impl Cluster {
     pub fn snapshot<'a>(&'a mut self, request: &'a Request) -> Boxed<'a, Result<Snapshot, Problem>> {
         Box::pin(async move {
             self.refresh_owners().await?;
+            // `scope` is the objects that the request names, or all objects if it removes whatever no document names.
             let mut snapshot = Snapshot { claims: self.known_claims(request.scope()), ..Snapshot::default() };
 
+            // These are the objects that the owner has claimed and that the request removes.
             let mut ids = request.removed(&snapshot.claims);
             // A document that an annotation pauses or unmanages changes nothing, so its object is not read.
             let managed = || request.documents.iter().filter(|document| document.mode == Mode::Managed);
             ids.extend(managed().map(|document| document.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 
-            // A user's claim has the id of the cluster in which it was written. That tells it from one that a mirror
-            // has copied.
+            // A user's claim has the id of the cluster in which it was written. The plan compares the ids to recognize
+            // a claim that a mirror has copied from another cluster. A mirror does not copy the user's password.
             if ids.iter().any(|id| id.kind == Kind::User) {
                 snapshot.cluster_id = self.cluster_id().await?;
             }
 
             self.read_topics(&names(Kind::Topic), &mut snapshot).await;
+            // The details are mirrors, reassignments and the brokers' defaults, where a topic needs them.
             self.read_topic_details(request, &mut snapshot).await;
 
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
-            // The id is empty if the request is about no user.
+            // The id is empty if the request is about no user. A former password is one that an owner has set in
+            // another cluster. If it was deleted there by hand, it may have leaked, so the plan must not set it here.
             if !snapshot.cluster_id.is_empty() {
                 self.read_former_passwords(request, &mut snapshot).await;
             }
+            // An owner must not claim a super user unless the request forces it. The mapped users are those as which
+            // the brokers' `ssl.principal.mapping.rules` may authenticate the certificates that the run would issue.
             self.read_super_users(&names(Kind::User), &mut snapshot).await;
             self.read_mapped_users(request, &mut snapshot).await;
+            // A broker compares each existing user's credentials with the password in that user's document.
             self.compare_passwords(request, &mut snapshot).await;
 
             if let Some(connect) = &self.connect {
@@ -124,6 +132,9 @@ impl Cluster {
                     _ => None,
                 });
                 connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;
+                // A connector's claim lists the URLs of the Connect clusters to which the owner has applied it. This
+                // finds which of them this worker belongs to. If its URL is not listed, its connectors may identify the
+                // cluster.
                 snapshot.recognize_connect_cluster(request);
                 // A worker masks the stored secrets, so only the worker can compare them with those of the documents.
                 for document in managed() {

@@ -1,5 +1,8 @@
 //! Writes the ownership records. `activity::owners` has their format, and reads them.
 //!
+//! An *owner* is the name under which a run manages topics, users and connectors (the objects). A run reads a snapshot
+//! of the cluster, and from it makes a plan with one step for each object. A step is runnable unless it has failed.
+//!
 //! A *claim* is the record of one owner for one object. If several owners have claimed an object, the earliest claim
 //! counts. Its `since` is the offset of the owner's first record, so a rewrite must pass it on to keep that rank.
 //! A *reservation* is a claim that only keeps the name of a removed TLS user from being used again.
@@ -69,6 +72,7 @@ impl Cluster {
                 let claim = self.claim_on(&id).filter(|claim| claim.owner == owner && !claim.is_reservation());
                 let Some(claim) = claim.filter(|claim| claim.presence != presence) else { continue };
                 let kind = id.kind.name();
+                // The kind matters, because the returning document of an orphaned topic makes the next run an adoption.
                 records.push(claim.with_presence(kind, presence).record(kind, &id.name, Some(claim.since)));
             }
             self.write_owners(&records).await
@@ -97,6 +101,7 @@ impl Cluster {
     pub fn withdraw<'a>(&'a mut self, id: &'a ObjectId, step: &'a Step) -> Boxed<'a, Result<(), Problem>> {
         Box::pin(async move {
             let Ownership::Claim(claim) = &step.ownership else { return Ok(()) };
+            // The owner gets back the claim that it had before the step, if it had one.
             let record = match &step.former_claim {
                 Some(former) => former.record(id.kind.name(), &id.name, Some(former.since)),
                 None => claim.tombstone(id.kind.name(), &id.name),
@@ -219,14 +224,18 @@ impl Cluster {
         }
     }
 
-    /// Writes the claims of the plan. A step fails if another owner has claimed its object since the snapshot.
+    /// Writes the claims of the plan. A step fails if another owner has claimed its object since the snapshot. The
+    /// problem's `is_stale` tells the caller that a new plan may succeed.
     pub(super) async fn claim(&mut self, plan: &mut Plan) {
+        // A run that was started without an owner records no ownership.
         let Some(owner) = plan.owner.clone() else { return };
         let mut records = Vec::new();
         let mut claimed = Vec::new();
         for (id, step) in plan.runnable() {
+            // The other steps leave the ownership as it is, or release the object after their change.
             let Ownership::Claim(claim) = &step.ownership else { continue };
             let own = self.claim_on(id).filter(|claim| claim.owner == owner);
+            // This is `None` for a first claim, whose rank is the offset of its own record.
             let since = own.map(|claim| claim.since);
             let record = |claim: &Claim| claim.record(id.kind.name(), &id.name, since);
             // A claim that is stored already needs no record. The tombstone is kept in case the claim loses a race.
@@ -247,6 +256,7 @@ impl Cluster {
                     withdrawn.push(tombstone);
                     owned_by(&id, &claim.owner, Some(&owner))
                 }
+                // No claim is left, not even the one just written. Only a release deletes the claims of other owners.
                 (Ok(()), None) => Problem { is_stale: true, ..Problem::new("another run has just released it") },
             };
             plan.steps.get_mut(&id).expect("the id is from the plan").fail(problem);
@@ -255,7 +265,8 @@ impl Cluster {
         _ = self.write_owners(&withdrawn).await;
     }
 
-    /// Adds a credential to the claims of the users that have just got or lost it.
+    /// Records `credential` in the claims of the users whose steps were planned to end with it and have not failed.
+    /// For a removed TLS user, the credential is `RemovedCertificate`, which makes the claim a reservation.
     pub(super) async fn record_credential(&mut self, plan: &mut Plan, credential: Credential) {
         let steps = plan.steps.values_mut().filter(|step| step.problem.is_none());
         for step in steps.filter(|step| step.change.user.credential == Some(credential)) {

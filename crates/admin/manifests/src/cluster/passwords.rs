@@ -1,7 +1,7 @@
 //! Lets a broker compare the documents' passwords with its SCRAM credentials, so that nothing else must remember them.
 //!
 //! Apache Kafka cannot do that, and Vltava does it only for a caller that may replace the credentials. A password
-//! that was not compared is set.
+//! that was not compared is set again. A document is a Strimzi resource, here a `KafkaUser`.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl Cluster {
         for (candidate, compared) in candidates.iter().zip(results.unwrap_or_default()) {
             let state = snapshot.users.get_mut(&format!("User:{}", candidate.user)).expect("a candidate has a user");
             *state.has_same_password.get_or_insert(true) &= compared.is_equal;
-            // A credential with such an end is in a rotation, and still accepts its old password.
+            // Only a credential in a rotation has an end time for its old password, which it accepts until then.
             state.has_old_password |= compared.has_old_password_end_ms();
         }
     }
@@ -62,17 +62,19 @@ impl Cluster {
             // The first query has no check values, and returns the salt and the iteration count of each credential.
             let stored = self.query_passwords(broker, &query).await?;
 
-            // The second query has a check value for each password. It identifies the credential, but lets no
-            // eavesdropper authenticate.
+            // The second query has a check value for each password: a one-way hash of the SCRAM stored key. The broker
+            // compares it with that of its credential, and an eavesdropper cannot authenticate with it.
             for ((queried, candidate), stored) in query.credentials.iter_mut().zip(batch).zip(stored) {
-                // A credential that has just been deleted has no iterations, and so differs.
+                // A credential that has just been deleted has no valid iteration count. Its check value stays empty,
+                // so it differs.
                 let iterations = u32::try_from(stored.iterations).unwrap_or_default();
                 if (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
                     let own =
                         ScramCredential::of_password(candidate.hash, candidate.password, &stored.salt, iterations);
                     queried.check_value = own.check_value().into();
                 }
-                // Hashing takes milliseconds, and must not delay the operator, which renews its Lease on this thread.
+                // Hashing takes milliseconds. In the Kubernetes operator, this thread also renews the Lease for the
+                // leader election, which must not be delayed.
                 tokio::task::yield_now().await;
             }
             results.extend(self.query_passwords(broker, &query).await?);
@@ -94,6 +96,7 @@ impl Cluster {
 fn candidates<'a>(request: &'a Request, snapshot: &Snapshot) -> Vec<Candidate<'a>> {
     // Of several documents for one user, the first with a password counts.
     let mut passwords = BTreeMap::new();
+    // A document is not `Managed` if an annotation pauses or disables its reconciliation.
     for document in request.documents.iter().filter(|document| document.mode == Mode::Managed) {
         let Spec::User(user) = &document.spec else { continue };
         if let Some(password) = &user.password {

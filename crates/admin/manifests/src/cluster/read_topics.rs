@@ -1,4 +1,4 @@
-//! Reads topics into a snapshot. What needs a permission on the cluster is read only if a plan depends on it.
+//! Reads topics into a snapshot. Data that needs a permission on the cluster is read only if a plan depends on it.
 //!
 //! A *watched key* is a topic key, such as `retention.ms`, whose inherited value a plan needs to tell whether a change
 //! is risky. An *override* is a value that is set on the topic itself.
@@ -107,14 +107,18 @@ impl Cluster {
         }
     }
 
-    /// Reads the mirrors, the reassignments and the brokers' defaults, where a topic needs them.
+    /// Reads the mirrors, the reassignments and the brokers' defaults, where a topic needs them, and finds the unused
+    /// topics. `read_topics` must have run. `note_failure` records each topic for which a read fails.
     pub(super) async fn read_topic_details(&self, request: &Request, snapshot: &mut Snapshot) {
         self.read_mirrors(snapshot).await;
         self.read_unused(request, snapshot).await;
 
+        // The topics whose replication factor seems to differ from the one in their document (their manifest). A
+        // reassignment in progress may be the cause, so their replicas are counted again below.
         let mut resized = Vec::new();
-        // The topics that would inherit a watched key, and those among them that would also lose replicas.
+        // The topics whose document omits the override of a watched key, so that they would inherit that key.
         let mut inheriting = Vec::new();
+        // Those among them that would inherit `min.insync.replicas` and also lose replicas.
         let mut shrinking = Vec::new();
         // A request that only adds changes no replicas and removes no override.
         for document in request.documents.iter().filter(|_| !request.add_only) {
@@ -147,8 +151,9 @@ impl Cluster {
         match self.read_defaults().await {
             Ok(defaults) => snapshot.topic_defaults = defaults,
             Err(error) => {
-                // A team may never be allowed to read the defaults. Its plan then marks each removal of a watched key
-                // as a risk, but cannot check fewer replicas against the inherited min.insync.replicas.
+                // The caller may lack DescribeConfigs on the cluster for good. The plan then continues and marks each
+                // removal of a watched key as a risk. Only the shrinking topics fail, because the plan cannot check
+                // their new replication factor against the inherited `min.insync.replicas`.
                 let blocked = if self.problem(&error).is_denial() { shrinking } else { inheriting };
                 for name in &blocked {
                     self.note_failure(
@@ -172,6 +177,7 @@ impl Cluster {
         {
             let name = document.id.name.as_str();
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(name)) else { continue };
+            // `state.settings` has no inherited keys but the watched ones, apart from the read-only `FORMER_IDS`.
             if state.settings.iter().any(|setting| !setting.is_override && desired.config.contains_key(&setting.key)) {
                 partitions
                     .extend((0..state.partitions).map(|index| (TopicPartition::new(name, index), OffsetSpec::Latest)));
@@ -225,6 +231,7 @@ impl Cluster {
         if names.is_empty() {
             return Ok(());
         }
+        // `None` lists the reassignments of all partitions.
         let reassignments = self.admin.list_partition_reassignments(None).await?;
         for (name, described) in self.admin.describe_topics(names.to_vec()).await {
             if let (Ok(topic), Some(state)) = (described, snapshot.topics.get_mut(&name)) {
@@ -267,6 +274,7 @@ fn replica_counts(topic: &TopicDescription, reassignments: &BTreeMap<TopicPartit
 fn settings(entries: Vec<ConfigEntry>) -> Vec<Setting> {
     let mut settings = Vec::new();
     for entry in entries {
+        // A read-only entry, such as `FORMER_IDS`, is one that the broker derives. The user has not set it.
         let is_override = entry.source == ConfigSource::DynamicTopic && !entry.is_read_only;
         let is_needed = is_override || entry.name == FORMER_IDS || WATCHED_KEYS.contains(&entry.name.as_str());
         if let Some(value) = entry.value.filter(|_| is_needed) {

@@ -1,4 +1,4 @@
-//! Reads ACLs, quotas and SCRAM credentials into a snapshot.
+//! Reads ACLs, quotas and SCRAM credentials into a snapshot, the state of the cluster from which changes are planned.
 
 use types::ErrorCode;
 use vltava_client::{AclFilter, AdminError, QuotaEntity, QuotaEntityKind, QuotaFilter, QuotaMatch};
@@ -11,11 +11,14 @@ use crate::{Kind, ObjectId, Problem, Request, Snapshot};
 const MAX_FILTERED: usize = 4;
 
 impl Cluster {
-    /// Reads these principals, and the ACLs that apply to the caller.
+    /// Reads these principals. If one of them applies to the caller, it also reads the caller's other principals. The
+    /// caller is the identity of this admin client. Its principals are its user, `User:*`, and any groups with
+    /// `Group:*`.
     pub(super) async fn read_named_users(&self, principals: &[String], snapshot: &mut Snapshot) {
         if principals.is_empty() {
             return;
         }
+        // This is `None` if only the broker knows the caller's principal, as with OAuth or Kerberos on Apache Kafka.
         snapshot.caller = self.caller().await;
 
         // A change to one of the caller's principals, such as `User:*`, must not lock the caller out. That check needs
@@ -33,6 +36,7 @@ impl Cluster {
 
         for filter in filters {
             if let Err(problem) = self.read_users(filter, snapshot).await {
+                // Without a recorded failure, a principal that was not read would count as one that does not exist.
                 for principal in principals {
                     snapshot.failures.insert(ObjectId::new(Kind::User, principal), problem.clone());
                 }
@@ -63,6 +67,7 @@ impl Cluster {
             if entry.name == "super.users" {
                 snapshot.super_users = value.split(';').map(|user| user.trim().to_owned()).collect();
             }
+            // The key may have a listener's prefix.
             snapshot.maps_certificates |= entry.name.ends_with("ssl.principal.mapping.rules") && value != "DEFAULT";
         }
     }
@@ -114,6 +119,7 @@ impl Cluster {
 
     /// Reads the SCRAM mechanisms and iteration counts of one user, or of all.
     async fn read_credentials(&self, name: Option<&str>, snapshot: &mut Snapshot) -> Result<(), AdminError> {
+        // An empty list requests all users.
         let names = Vec::from_iter(name.map(str::to_owned));
         for (name, credentials) in self.admin.describe_scram_credentials(names).await? {
             match credentials {

@@ -73,16 +73,19 @@ impl Cluster {
         }
     }
 
-    /// Returns the moves of the topics that can change. The other topics get a problem.
-    /// The snapshot is the layout from which they were planned. `None` if that cannot be read, which fails all targets.
+    /// Returns the moves of the topics that can change. For each other topic, its step in `plan`, which is the change
+    /// that the run intends for it, fails. The snapshot is the layout from which the moves were planned. Returns `None`
+    /// if `read_layout` fails, which fails all targets.
     async fn plan_moves(&self, plan: &mut Plan, targets: &Targets) -> Option<(Snapshot, Vec<Move>)> {
         let layout = self.read_layout().await.map_err(|problem| fail(plan, targets, &problem)).ok()?;
+        // The default placement excludes no broker, and respects racks.
         let (mut brokers, mut partitions) = planner_input(&layout, &Placement::default());
 
         let mut all_moves = Vec::new();
         for target @ (name, factor) in targets {
             let of_topic: Vec<_> = partitions.extract_if(.., |partition| *partition.key.topic == **name).collect();
             let factor = NonZeroUsize::new(*factor as usize).expect("a document's factor is positive");
+            // `explain` gives a finding for each kind of obstacle, and the topic fails with the first.
             let planned = change_factor(&brokers, &of_topic, factor)
                 .map_err(|obstacles| {
                     explain(obstacles, &brokers, format_size).first().map(problem_of).unwrap_or_default()
@@ -99,6 +102,7 @@ impl Cluster {
     /// Reads the brokers and the partitions, and checks that no other run is moving replicas.
     async fn read_layout(&self) -> Result<Snapshot, Problem> {
         let parts = Parts { disks: true, broker_configs: true, reassignments: true };
+        // The style formats the errors and sizes in findings. The progress of reading is not shown.
         let style = Style { error: self.explain, size: format_size, progress: |_, _, _| {} };
         let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|error| self.problem(&error.error))?;
 
@@ -128,6 +132,7 @@ impl Cluster {
         self.write_owners(&marks(true)).await?;
 
         let mut throttle = Throttle::new(layout, self.throttle);
+        // After the moves, `execute` elects the preferred leaders of only the moved partitions.
         let elects_all_leaders = false;
         let moved =
             run::execute(&self.admin, &Relay(observer), &mut throttle, moves, MAX_MOVES, elects_all_leaders).await;
@@ -163,6 +168,7 @@ struct Relay<'a>(&'a dyn Observer);
 
 impl run::Observer for Relay<'_> {
     fn progress(&self, progress: Progress) {
+        // `moves` has the number of finished partitions and their total.
         self.0.progress(progress.moves.0 as u64, progress.moves.1 as u64, "changing the replicas of partitions");
     }
 

@@ -30,7 +30,9 @@ impl Cluster {
     }
 
     /// Creates the plan's new topics in batches, or only validates them. A topic that is rejected fails its step.
+    /// A validation has no `observer`, and so reports no progress.
     pub(super) async fn create_topics(&self, plan: &mut Plan, execution: Execution, observer: Option<&dyn Observer>) {
+        // `runnable` returns the plan's steps, one for each object, that have not failed so far.
         let mut left: Vec<NewTopic> =
             plan.runnable().iter().filter_map(|(_, step)| step.change.topic.create.clone()).collect();
         let total = left.len();
@@ -42,11 +44,14 @@ impl Cluster {
             for (name, outcome) in self.admin.create_topics(std::mem::replace(&mut left, rest), execution).await {
                 let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::Topic, &name)) else { continue };
                 match outcome {
+                    // `problem` marks an error as stale if the topic has changed since the plan was made, for example
+                    // if another client has created it. A new plan may then succeed.
                     Err(error) => step.fail(self.problem(&error)),
                     Ok(_) if execution == Execution::ValidateOnly => {}
                     Ok(created) => {
-                        // The owner's claim was written before the topic had an id. A later phase writes it again with
-                        // the id.
+                        // A claim is the stored record of which owner (`vltava apply --owner`) manages the topic. It
+                        // was written before the topic had an id, so `Phase::RecordTopicIds` writes it again with the
+                        // id.
                         step.topic_id = Some(created.id);
                         if let Ownership::Claim(claim) = &mut step.ownership {
                             claim.identity = created.id.to_string();

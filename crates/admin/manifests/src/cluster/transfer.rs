@@ -1,7 +1,13 @@
 //! Gives objects to another owner, without a change to the objects.
 //!
+//! An object is a topic, a user or a connector. Its *owner* is a named `vltava apply` or the Kubernetes operator, and
+//! each *run* of the owner makes the object match its *document*, a Kubernetes-style resource.
+//!
 //! An owner's *claim* is its record for an object in `_vltava_owners`. The new owner's first run after a *checked*
-//! transfer is an adoption, which must take nothing from the object. After a *forced* transfer it may.
+//! transfer is an *adoption*, which must take nothing from the object, such as an ACL. After a *forced* transfer it
+//! may.
+//!
+//! A mirror copies topics and users from another cluster, its *source*. A claim may still have an id from the source.
 
 use super::former_passwords::has_foreign_password;
 use super::{Boxed, Cluster};
@@ -36,7 +42,8 @@ impl Cluster {
             }
             let cluster_id = self.cluster_id().await?;
             self.refresh_owners().await?;
-            // Only the mirror knows what has become of a password that an owner has set in another cluster.
+            // For a password that an owner has set in the source, only the mirror knows whether it was replaced or
+            // deleted there since. `ask_mirror` stores that in `snapshot.at_source`.
             if transfer == Transfer::Forced {
                 snapshot.cluster_id.clone_from(&cluster_id);
                 snapshot.claims = self.known_claims(Some(ids.iter().collect()));
@@ -56,7 +63,8 @@ impl Cluster {
                 let mut claim = old.cloned().unwrap_or_default();
                 claim.owner = owner.to_owned();
                 claim.transfer = Some(transfer);
-                // Only the owner that has watched a deletion may act on it.
+                // `is_orphaned` means that the document is gone. It also holds for `Presence::Deleted`, which lets the
+                // operator delete the object. The new owner has not watched the document's deletion, so it may not.
                 if claim.is_orphaned() {
                     claim.presence = Presence::Orphaned;
                 }
@@ -74,7 +82,8 @@ impl Cluster {
                     accept_user(&mut claim, id, &snapshot, records_ids);
                 }
 
-                // The new claim has the old one's rank, and comes first. So the object is never without an owner.
+                // Of several claims, the one with the lowest `since` counts. The new claim inherits that offset, and is
+                // written before the tombstones of the others, so the object is never without an owner.
                 records.push(claim.record(id.kind.name(), &id.name, old.map(|old| old.since)));
                 let others =
                     self.owners.claims_on(id.kind.name(), &id.name).iter().filter(|other| other.owner != owner);

@@ -1,4 +1,7 @@
 //! The requests that change ACLs, quotas and SCRAM credentials.
+//!
+//! A plan has one *step* for each object, such as a user, with that object's changes. A step that fails gets a
+//! *problem*, and `Plan::runnable` then leaves it out of the later requests.
 
 use std::time::Duration;
 
@@ -61,8 +64,11 @@ fn exactly(acl: &Acl) -> AclFilter {
 
 impl Cluster {
     /// Fails the steps that change ACLs or credentials if the caller lacks Alter on the cluster.
-    /// The APIs for ACLs and credentials have no validate_only. Deleting no ACL needs the same permission as they do.
+    /// The APIs for ACLs and credentials have no validate_only. So this sends a DeleteAcls request that matches no ACL,
+    /// which needs the same permission.
     pub(super) async fn check_may_alter_users(&self, plan: &mut Plan) {
+        // A step that only sets its password again does not count for `differs`, so it causes no check, but it fails
+        // with the others below.
         if !plan.runnable().iter().any(|(_, step)| step.differs() && alters_access(step)) {
             return;
         }
@@ -158,17 +164,20 @@ impl Cluster {
     }
 
     /// Sets the new passwords if `sets` is true, and otherwise deletes the revoked ones.
+    /// These are separate phases of a run, which deletes passwords before it changes ACLs and quotas.
     pub(super) async fn alter_passwords(&self, plan: &mut Plan, sets: bool, observer: &dyn Observer) {
         let mut changes = Vec::new();
         for (id, step) in plan.runnable() {
+            // Other objects, and principals of a type other than `User`, have no credentials.
             let Some(name) = id.user_name() else { continue };
             for mechanism in step.change.user.revoked.iter().filter(|_| !sets) {
                 changes.push((name.to_owned(), ScramChange::Delete(*mechanism)));
             }
             let Some((password, mechanisms)) = step.change.user.password.as_ref().filter(|_| sets) else { continue };
             let text = password.text.as_deref().expect("only a dry run lacks a password");
-            // An owner uses a special iteration count, by which it tells its own passwords from those that were set by
-            // hand.
+            // `plan.owner` is the name under which the run manages its objects, if it has one. An owner uses a special
+            // iteration count, by which it distinguishes its own passwords from those that were set by hand. The rest
+            // of the range only recognizes the passwords of earlier versions. `None` selects the default of 4096.
             let iterations = plan.owner.is_some().then_some(*OWNER_ITERATIONS.start());
             for &mechanism in mechanisms {
                 changes.push((name.to_owned(), ScramChange::Set { mechanism, password: text.into(), iterations }));
@@ -179,8 +188,10 @@ impl Cluster {
             observer.progress((index * BATCH_PASSWORDS) as u64, changes.len() as u64, "changing passwords");
             for (name, outcome) in self.admin.alter_scram_credentials(batch.to_vec()).await {
                 let Err(error) = outcome else { continue };
-                // A killed run's request may have deleted one credential. The user's other one may remain.
-                // So the problem is marked as stale, which means that a new plan may succeed.
+                // RESOURCE_NOT_FOUND means that a credential has been deleted since the plan was made, for example by
+                // the last request of a run that was killed. The error rejects all changes of that user, so its
+                // credential for the other mechanism may remain. `is_stale` tells the caller that a new plan may
+                // succeed.
                 let mut problem = self.problem(&error);
                 problem.is_stale = error.code() == Some(ErrorCode::ResourceNotFound);
                 if let Some(step) = plan.steps.get_mut(&crate::ObjectId::new(Kind::User, &format!("User:{name}"))) {

@@ -32,7 +32,7 @@ const OPERATIONS: [&str; 14] = [
     "All",
 ];
 
-/// Adds one ACL for each operation of a rule.
+/// Adds one ACL for each operation of a rule, which is an item of `authorization.acls` in a user's document.
 /// `notes` gets remarks on a rule that is valid but probably a mistake.
 pub(super) fn read(
     rule: &Field<'_>,
@@ -40,6 +40,7 @@ pub(super) fn read(
     acls: &mut BTreeSet<Acl>,
     notes: &mut Vec<String>,
 ) -> Result<(), Problem> {
+    // `allow` rejects any other key. `choice` returns the index of a field's value among the given names.
     rule.allow(&["type", "resource", "host", "operations", "operation"])?;
     let permission = match rule.get("type") {
         Some(field) => [Permission::Allow, Permission::Deny][field.choice(&["allow", "deny"])?],
@@ -47,6 +48,7 @@ pub(super) fn read(
     };
     let (kind, pattern, name) = read_resource(&rule.require("resource")?)?;
     let host = rule.get("host").map_or(Ok("*"), |field| read_host(&field, notes))?;
+    // `rule.get` treats a null as a missing field, so only the underlying node shows an empty `host`.
     if rule.node.get("host").is_some_and(Node::is_null) {
         notes.push(format!("the rule for {name} has an empty `host`, so it applies to every host"));
     }
@@ -59,6 +61,7 @@ pub(super) fn read(
         notes.push(format!("the * in the rule for {name} is no wildcard; {remedy}"));
     }
 
+    // `operation` is the older form, which names only one.
     let operations = match (rule.get("operations"), rule.get("operation")) {
         (Some(_), Some(_)) => return Err(rule.problem("has both `operations` and `operation`; keep the first")),
         (None, Some(operation)) => vec![operation],

@@ -12,13 +12,14 @@ const ACTIONS: [&str; 3] = ["strimzi.io/restart", "strimzi.io/restart-task", "st
 
 /// Reads a connector's whole configuration and its state. `notes` gets a remark for each part that has no effect.
 pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<String>) -> Result<Connector, Problem> {
+    // `allow` rejects all other fields. `listOffsets` and `alterOffsets` are accepted and ignored.
     let fields =
         ["class", "tasksMax", "version", "config", "state", "pause", "autoRestart", "listOffsets", "alterOffsets"];
     spec.allow(&fields)?;
 
     let name = metadata.require("name")?;
     let text = name.name()?;
-    // Connect trims a name, and a URL's path would lose the dots.
+    // Connect would trim the name. The name is also a segment of its REST URLs, where `.` and `..` are resolved.
     if text != text.trim() || text.contains(char::is_control) || matches!(text, "." | "..") {
         return Err(name.problem("is not a valid connector name"));
     }
@@ -26,7 +27,8 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     let class = spec.require("class")?.name()?.to_owned();
     let tasks = spec.integer("tasksMax", 1..=i32::MAX as u32)?.map(|count| count.to_string());
     let version = spec.get("version").map(|field| field.name().map(str::to_owned)).transpose()?;
-    // Only Helm's notation, such as `6.048e+08`, is rewritten as digits. Other values may be versions or passwords.
+    // Helm prints large numbers as `6.048e+08`, and only that notation is rewritten as digits. Other values keep their
+    // text, because `1.0` or `007` may be a version or a password.
     let mut config = spec.config(Numbers::FromHelm)?;
     for ((key, field), value) in OWN_FIELDS.into_iter().zip([Some(class), tasks, version]) {
         if config.remove(key).is_some_and(|ignored| Some(ignored) != value) {

@@ -120,6 +120,8 @@ impl<'a> Field<'a> {
     /// An optional whole number.
     pub(super) fn integer(&self, key: &str, range: RangeInclusive<u32>) -> Result<Option<u32>, Problem> {
         let Some(field) = self.get(key) else { return Ok(None) };
+        // `whole` returns the plain digits of forms such as `3.0`, `1_000` or `6.048e+08`. Other text, and a number
+        // that seems to be rounded, get the error below.
         let digits = number::whole(field.node.scalar().unwrap_or_default()).ok().flatten();
         match digits.and_then(|digits| digits.parse().ok()).filter(|number| range.contains(number)) {
             Some(value) => Ok(Some(value)),
@@ -149,6 +151,7 @@ impl<'a> Field<'a> {
                 Ok(items) => {
                     items.iter().try_for_each(|item| item.config_value(numbers).map(|text| texts.push(text)))?
                 }
+                // The value is not a list.
                 Err(_) => texts.push(value.config_value(numbers)?),
             }
             config.insert(key.to_owned(), texts.join(","));
@@ -171,6 +174,7 @@ impl<'a> Field<'a> {
         match number::whole(text) {
             // `None` is text that is no whole number.
             Ok(digits) => Ok(digits.unwrap_or_else(|| text.clone())),
+            // The text has a fraction and more digits than a double keeps for certain, so its last ones may be lost.
             Err(Rounded) => Err(self.problem("seems to be rounded; write all its digits, in quotes for Helm")),
         }
     }

@@ -52,7 +52,7 @@ pub struct Loaded {
 enum NoPassword {
     /// The input is wrong.
     Invalid(Problem),
-    /// Another job may be able to read it.
+    /// The input is valid, but this run cannot read the password. Another job, such as the one that deploys, may.
     Unavailable(Problem),
 }
 
@@ -71,6 +71,7 @@ impl Input {
     /// Adds a YAML or JSON file. `file` is its name in messages.
     pub fn add_file(&mut self, file: &str, bytes: &[u8]) {
         assert!(!file.is_empty(), "a file has a name");
+        // The parser reads JSON as YAML, which lacks escaped surrogate pairs. So those are replaced first.
         match decode(bytes).and_then(|text| tree::parse(&json::without_surrogates(&text))) {
             Ok(nodes) => {
                 for node in &nodes {
@@ -109,6 +110,7 @@ impl Input {
         }
         // Helm and kubectl accept a repeated key. In a resource that is skipped, only these could hide another one.
         node.reject_repeated(&|key| matches!(key, "apiVersion" | "kind" | "items"))?;
+        // `kind_of` knows only KafkaTopic, KafkaUser and KafkaConnector.
         if let Some(kind) = resource::kind_of(node) {
             node.reject_repeated_keys()?;
             self.loaded.documents.push(resource::read(kind, node, file)?);
@@ -142,6 +144,7 @@ impl Input {
     ) -> Result<Loaded, Vec<Problem>> {
         let mut loaded = std::mem::take(&mut self.loaded);
         (loaded.documents, loaded.deselected) = loaded.documents.into_iter().partition(is_selected);
+        // The object of a paused or unmanaged document is left as it is, so it needs no password.
         for document in loaded.documents.iter_mut().filter(|document| document.mode == Mode::Managed) {
             if let Err(problem) = self.add_password(document, lookup) {
                 self.report(problem);
@@ -177,14 +180,15 @@ impl Input {
         warnings
     }
 
-    /// Gives a SCRAM user the password from its Secret. If an optional Secret is absent, the user gets none.
+    /// Gives a SCRAM user the password from its Secret. If an optional Secret or its key is absent, `user.password`
+    /// is `None`, and the user keeps any credential that it has in the cluster.
     fn add_password(&self, document: &mut Document, lookup: &Lookup<'_>) -> Result<(), Problem> {
         let Spec::User(user) = &mut document.spec else { return Ok(()) };
         if user.authentication != Some(Authentication::Scram) {
             return Ok(());
         }
 
-        // Without a reference, Strimzi keeps the password in a Secret with the user's name.
+        // Without a `secretKeyRef`, Strimzi keeps the password in a Secret with the user's name.
         let default_key = SecretKey { name: document.name.clone(), key: "password".to_owned(), is_optional: true };
         let SecretKey { name, key, is_optional } = user.password_from.as_ref().unwrap_or(&default_key);
         // The namespaces must be equal only if both resources have one.

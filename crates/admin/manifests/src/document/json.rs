@@ -5,7 +5,8 @@ use serde_json::Value;
 /// The length of `\ud83d\udce6`.
 const PAIR_BYTES: usize = 12;
 
-/// Replaces the pairs in each document of a file that is JSON. In YAML, the same text may stand outside quotes.
+/// Replaces the pairs in those documents of a file that are JSON. Any other document stays unchanged, because in YAML
+/// the same text may stand outside double quotes, where it is no escape.
 pub(super) fn without_surrogates(text: &str) -> String {
     let mut documents = Vec::new();
     for document in text.split("\n---") {
@@ -23,6 +24,7 @@ fn is_json(document: &str) -> bool {
 }
 
 /// Replaces each surrogate pair with YAML's escape for the same character, `\U` and eight hexadecimal digits.
+/// The caller parses JSON documents with the YAML parser too.
 fn replace_pairs(mut rest: &str) -> String {
     let mut replaced = String::new();
     while let Some(start) = rest.find('\\') {
@@ -32,7 +34,7 @@ fn replace_pairs(mut rest: &str) -> String {
             replaced += &format!("\\U{:08x}", u32::from(character));
             rest = &rest[PAIR_BYTES..];
         } else {
-            // An escaped backslash starts no escape.
+            // Both characters of an escaped backslash are copied, so that the second is not taken for an escape.
             let length = if rest.starts_with("\\\\") { 2 } else { 1 };
             replaced += &rest[..length];
             rest = &rest[length..];

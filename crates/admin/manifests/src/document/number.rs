@@ -17,6 +17,7 @@ pub(super) fn whole(text: &str) -> Result<Option<String>, Rounded> {
     let fraction = fraction.trim_end_matches('0');
     let mut digits = integer.replace('_', "") + fraction;
 
+    // A negative exponent does not parse as `usize`, so such text gives `None`.
     let exponent = exponent.parse::<usize>().ok().filter(|exponent| *exponent <= MAX_EXPONENT);
     // The exponent first moves the fraction before the point, and the rest of it appends zeros. If it is too small for
     // that, the number is not whole.
@@ -24,7 +25,8 @@ pub(super) fn whole(text: &str) -> Result<Option<String>, Rounded> {
     let is_number = integer.starts_with(|letter: char| letter.is_ascii_digit())
         && digits.bytes().all(|digit| digit.is_ascii_digit());
     let Some(zeros) = zeros.filter(|_| is_number) else { return Ok(None) };
-    // A mantissa with more digits than a double keeps for certain may have lost its last ones.
+    // A number with a fraction has probably been printed from a double, and may have lost its last digits if it has
+    // more than a double keeps for certain. Digits without a fraction are taken as they are.
     if !fraction.is_empty() && digits.trim_start_matches('0').len() > EXACT_DIGITS {
         return Err(Rounded);
     }

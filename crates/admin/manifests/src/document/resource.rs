@@ -67,8 +67,11 @@ fn object_of(kind: Kind, node: &Node, name: &str) -> ObjectId {
 }
 
 /// Validates a resource and converts it into a document. `file` is empty for a resource from the Kubernetes API.
+/// The resource is the YAML or JSON of a Strimzi KafkaTopic, KafkaUser or KafkaConnector. The document is the desired
+/// state of the topic, user or connector that it describes, with the position in the file for error messages.
 pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Problem> {
     let root = Field::root(node);
+    // `allow` rejects any other key. `status` is accepted and never read.
     root.allow(&["apiVersion", "kind", "metadata", "spec", "status"])?;
     let version = read_version(&root)?;
 
@@ -77,6 +80,7 @@ pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Prob
     if !file.is_empty() {
         metadata.allow(&METADATA_FIELDS)?;
     }
+    // `name()` reads a field as text that must not be empty.
     let name = metadata.require("name")?.name()?;
     let id = object_of(kind, node, name);
 
@@ -86,16 +90,19 @@ pub(super) fn read(kind: Kind, node: &Node, file: &str) -> Result<Document, Prob
     }
     let empty = Node::from_json(&Value::Null);
     let fields = root.get("spec").unwrap_or(Field::root(&empty));
+    // `user::read` and `connector::read` add remarks for the file's author, such as about fields without an effect.
     let mut notes = Vec::new();
     let spec = match kind {
         Kind::Topic => Spec::Topic(topic::read(&fields, &metadata)?),
         Kind::User => Spec::User(user::read(&fields, &metadata, &id, &mut notes)?),
+        // A connector needs `spec` in every version, because `spec.class` is required.
         Kind::Connector => Spec::Connector(connector::read(&root.require("spec")?, &metadata, &mut notes)?),
     };
 
     // The document keeps the line of each field and configuration key, so that a server's error can point to it.
     let config = fields.node.get("config").map_or(&[][..], Node::entries);
     let lines = fields.node.entries().iter().filter(|(key, _)| key != "config").chain(config);
+    // The cluster label names the Kafka cluster that the resource is meant for, or the Connect cluster for a connector.
     Ok(Document {
         id,
         name: name.to_owned(),
@@ -117,7 +124,8 @@ fn read_version<'a>(root: &Field<'a>) -> Result<&'a str, Problem> {
     }
 }
 
-/// Reads the annotations that exempt an object. A pause takes precedence.
+/// Reads the annotations under which an object is left as it is. A paused object keeps its owner, and an unmanaged one
+/// is released by its owner. A pause takes precedence.
 fn read_mode(metadata: &Field<'_>) -> Result<Mode, Problem> {
     let Some(annotations) = metadata.get("annotations") else { return Ok(Mode::Managed) };
     // This only checks that the annotations are a mapping.

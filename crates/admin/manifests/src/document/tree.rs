@@ -80,7 +80,7 @@ impl Node {
         path.iter().try_fold(self, |node, key| node.get(key))?.scalar()
     }
 
-    /// Fails if this mapping has one of these keys twice.
+    /// Fails if this mapping repeats a key for which `is_checked` is true. Nested mappings are not checked.
     pub(super) fn reject_repeated(&self, is_checked: &dyn Fn(&str) -> bool) -> Result<(), Problem> {
         let mut keys = BTreeSet::new();
         let Some((key, value)) = self.entries().iter().find(|(key, _)| is_checked(key) && !keys.insert(key)) else {
@@ -137,10 +137,11 @@ fn with_advice(mut problem: Problem, text: &str) -> Problem {
 /// Builds nodes from the parser's events, and limits their depth and the size that aliases expand to.
 struct Reader<'a> {
     parser: Parser<Chars<'a>>,
-    /// Each anchor's value, its size, and the number of levels below it.
+    /// By the parser's anchor number: the value, its size, and the number of levels below it.
     anchors: BTreeMap<usize, (Node, usize, usize)>,
     /// The size of all values so far, with aliases expanded.
     bytes: usize,
+    /// The part of `bytes` that aliases have added.
     aliased_bytes: usize,
     /// The greatest depth within the current value, with aliases expanded.
     deepest: usize,
@@ -237,6 +238,7 @@ impl Reader<'_> {
             let Some(key) = key.scalar() else {
                 return Err(Problem::at_line(line, "a key must be text".to_owned()));
             };
+            // The value gets the line of its key, so its own line is not needed.
             let (event, _) = self.next()?;
             let value = self.node(event, line, depth + 1)?;
 
@@ -250,7 +252,8 @@ impl Reader<'_> {
             }
         }
 
-        // A mapping's own keys take precedence over merged ones. A key that a merged mapping repeats stays repeated.
+        // The keys written in this mapping take precedence over merged ones, and an earlier merged mapping over a later
+        // one. A key that is repeated within one mapping stays repeated, so that `reject_repeated_keys` finds it.
         for map in &merged {
             entries.extend(map.entries().iter().filter(|(key, _)| !keys.contains(key)).cloned());
             keys.extend(map.entries().iter().map(|(key, _)| key.clone()));

@@ -18,13 +18,15 @@ pub(super) const AUTHENTICATIONS: [&str; 3] = ["scram-sha-512", "tls", "tls-exte
 /// The limit of X.509 on a common name.
 const MAX_COMMON_NAME_CHARS: usize = 64;
 
-/// Reads a user without its password. `notes` gets remarks on ACLs that are valid but probably a mistake.
+/// Reads a user. A password is only a reference to a Secret here. `metadata` is the resource's Kubernetes metadata.
+/// `notes` gets remarks on ACLs that are valid but probably a mistake.
 pub(super) fn read(
     spec: &Field<'_>,
     metadata: &Field<'_>,
     id: &ObjectId,
     notes: &mut Vec<String>,
 ) -> Result<User, Problem> {
+    // `allow` rejects a mapping that has any other key.
     spec.allow(&["authentication", "authorization", "quotas", "template"])?;
     let mut user = User::default();
     if let Some(field) = spec.get("authentication") {
@@ -36,6 +38,7 @@ pub(super) fn read(
         field.require("type")?.choice(&["simple"])?;
         let rules = field.get("acls").ok_or_else(|| field.problem("needs `acls`; write `acls: []` for none"))?;
         for rule in rules.items()? {
+            // `id.name` is the principal of the ACLs, such as `User:alice`.
             acl::read(&rule, &id.name, &mut user.acls, notes)?;
         }
     }
@@ -50,7 +53,8 @@ pub(super) fn read(
     Ok(user)
 }
 
-/// Checks that the name fits into a certificate, and that a principal from the annotation is no user and has only ACLs.
+/// Checks that a TLS user's name fits into a certificate. Also checks the annotation `vltava.io/principal`, with which
+/// the resource stands for a principal that is no user, such as a group. Such a resource may have only ACLs.
 fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Problem> {
     let name = metadata.require("name")?;
     if user.authentication == Some(Authentication::Tls) && name.text()?.chars().count() > MAX_COMMON_NAME_CHARS {
@@ -61,6 +65,7 @@ fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Pr
     else {
         return Ok(());
     };
+    // `name` returns the annotation's text. `user_name` is `Some` for a principal that starts with `User:`.
     if Principal::parse(principal.name()?).is_err() || id.user_name().is_some() {
         return Err(principal.problem("must be a principal that is no user, such as Group:billing"));
     }
@@ -73,6 +78,7 @@ fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Pr
 /// Reads `spec.authentication`. A password may only be a reference to a Secret, which is resolved later.
 fn read_authentication(field: &Field<'_>, user: &mut User) -> Result<(), Problem> {
     field.allow(&["type", "password", "validityDays", "renewalDays"])?;
+    // `choice` returns an index into `AUTHENTICATIONS`, so this array has the same order.
     let kinds = [Authentication::Scram, Authentication::Tls, Authentication::TlsExternal];
     let kind = kinds[field.require("type")?.choice(&AUTHENTICATIONS)?];
     user.authentication = Some(kind);

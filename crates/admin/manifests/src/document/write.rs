@@ -16,6 +16,8 @@ const MAX_STEM_CHARS: usize = 240;
 impl Document {
     /// The document for an object, with a name that Kubernetes accepts if the format has a field for the real one.
     pub(crate) fn of(id: ObjectId, mut spec: Spec) -> Document {
+        // `user_name` is a principal's name without `User:`. The format has a field for the real name of a topic or of
+        // another kind of principal, but not for that of a connector or a user.
         let mut name = match (id.kind, id.user_name()) {
             (Kind::Connector, _) => id.name.clone(),
             (_, Some(user)) => user.to_owned(),
@@ -30,12 +32,13 @@ impl Document {
             name = common_name.to_owned();
         }
 
+        // `origin`, `notes` and `lines` describe the text from which a document was read, and this one has none.
         let origin = Origin::default();
         let mode = Mode::Managed;
         Document { id, name, namespace: None, cluster: None, mode, origin, spec, notes: Vec::new(), lines: Vec::new() }
     }
 
-    /// Names a TLS user's document like its principal, because another user has the shorter name.
+    /// Renames a TLS user's document from `a` to `CN=a`, for the case that another user is named `a`.
     pub(crate) fn name_in_full(&mut self) {
         if let (Spec::User(user), Some(name)) = (&mut self.spec, self.id.user_name()) {
             // With a TLS authentication, a reader would put `CN=` before the name again.
@@ -50,6 +53,7 @@ impl Document {
         if let Some(cluster) = &self.cluster {
             metadata["labels"][CLUSTER_LABEL] = cluster.as_str().into();
         }
+        // Strimzi has no field for a principal that is not a user, such as `Group:billing`.
         if self.id.kind == Kind::User && self.id.user_name().is_none() {
             metadata["annotations"][PRINCIPAL_ANNOTATION] = self.id.name.as_str().into();
         }
@@ -107,12 +111,14 @@ fn write_config(config: &BTreeMap<String, String>, spec: &mut Value) {
 
 fn write_user(user: &User, spec: &mut Value) {
     if let Some(authentication) = user.authentication {
+        // The names are in the order of the variants of `Authentication`.
         spec["authentication"]["type"] = AUTHENTICATIONS[authentication as usize].into();
     }
     if !user.acls.is_empty() {
         spec["authorization"]["type"] = "simple".into();
         spec["authorization"]["acls"] = acl::write(&user.acls).into();
     }
+    // Each entry has the resource's field and Kafka's name for the quota.
     for (field, key) in QUOTAS {
         let Some(&value) = user.quotas.get(key) else { continue };
         // A whole number is written without a fraction.
@@ -143,7 +149,8 @@ pub fn to_yaml(resource: &Value) -> String {
     yaml + "\n"
 }
 
-/// Continues a line that ends with a key's colon. Nested lines get `indent` spaces.
+/// Appends `value` to `yaml`, which ends with a key's colon or with `---`, or is empty for a list's item. Entries and
+/// items that need lines of their own get `indent` spaces.
 fn write_value(value: &Value, indent: usize, yaml: &mut String) {
     let margin = " ".repeat(indent);
     match value {
@@ -158,6 +165,8 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
             for item in items {
                 let mut lines = String::new();
                 write_value(item, indent + 2, &mut lines);
+                // Without its line break and indentation, the mapping's first key follows the `- `, and aligns with the
+                // other keys.
                 *yaml += &format!("\n{margin}- {}", lines.trim_start());
             }
         }
@@ -166,6 +175,7 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
             *yaml += &format!(" [{}]", items.join(", "));
         }
         Value::String(text) => *yaml += &format!(" {}", scalar(text)),
+        // A number, a boolean, null and an empty mapping are the same in YAML as in JSON.
         _ => *yaml += &format!(" {value}"),
     }
 }

@@ -3,8 +3,9 @@
 //! Vltava's workers mask secrets in their responses, and Apache Kafka's do not. An export masks them for both. So a
 //! mask may stand on either side of a comparison.
 //!
-//! A *claim* is the owner's record for a connector. Its `identity` lists the Connect clusters to which the connector
-//! was applied. An *adoption* is an owner's first run for an existing connector.
+//! An *owner* is the named `vltava apply` job or the operator that manages a connector, and a *claim* is its record of
+//! that. The claim's `identity` lists the Connect clusters to which the connector was applied. An *adoption* is an
+//! owner's first run for an existing connector, and a *transfer* hands a connector to another owner.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ pub(crate) struct ConnectorChange {
     pub(crate) state: Option<ConnectorState>,
     pub(crate) is_new: bool,
     pub(crate) is_deleted: bool,
+    /// Removes the secrets of `config` from a worker's error messages.
     pub(crate) scrubber: Scrubber,
 }
 
@@ -54,6 +56,7 @@ pub(super) fn compare(
 
     let absent = ConnectorStatus::default();
     let stored = status.unwrap_or(&absent);
+    // The new configuration replaces the whole stored one, so a request that only adds starts from the stored keys.
     let mut new = if request.add_only { stored.config.clone() } else { BTreeMap::new() };
     new.extend(desired.config.clone());
     compare_config(step, stored, new, &snapshot.masker);
@@ -61,6 +64,7 @@ pub(super) fn compare(
         guard_adoption(step, id, request);
     }
     compare_state(step, desired.state, status);
+    // The identity keeps the claim's other Connect clusters, and gains the worker's.
     snapshot.with_this_cluster(snapshot.claims.get(id))
 }
 
@@ -73,6 +77,7 @@ fn guard_adoption(step: &mut Step, id: &ObjectId, request: &Request) {
             step.losses.push(format!("{} `{}`", if line.sign == '-' { "remove" } else { "change" }, line.text));
         }
     }
+    // This does nothing without losses, or if the request forces the adoption.
     guards::reject_losses(step, id, request, "choose another name, or add what `vltava export` shows to the document");
 }
 
@@ -92,7 +97,8 @@ fn compare_config(step: &mut Step, stored: &ConnectorStatus, mut new: BTreeMap<S
             _ if value.contains(MASK) => step.reject(format!(
                 "{key} has {MASK} from an export; replace it with the secret, or with a config provider's variable"
             )),
-            // The worker knows secrets by their keys' types, which this masker may lack.
+            // The worker knows secrets by their keys' types, which this masker may lack. A value with a config
+            // provider's `${provider:key}` variable is shown as a plain difference instead.
             Some(old) if old == MASK && !config::has_variable(value) => compare_secret(step, key, stored),
             // The name is that of the step already, and needs no line.
             _ if key == "name" => {}
@@ -143,14 +149,16 @@ fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&Conne
     }
 }
 
-/// Plans the removal of a connector whose document is gone, from the worker's cluster only.
-/// Returns whether the owner's record is deleted, or loses the worker's cluster.
+/// Plans the removal of a connector whose document is gone or deselected, from the worker's cluster only.
+/// Returns whether the claim is released: it is then deleted, or replaced by `step.remaining_claim`.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
-    // A transfer of a connector without an owner records no worker, and the name may be misspelt.
+    // A transfer of a connector without an owner records no Connect cluster, and may have a misspelt name. So only the
+    // claim is released, and no connector is deleted.
     if claim.identity.is_empty() {
         return true;
     }
-    // A deselected document still exists, but its label names another Connect cluster.
+    // A deselected document is in the input, but its label names another Connect cluster. `Orphaned` records that the
+    // connector stays without any document.
     let presence = if request.deselected.contains_key(id) { Presence::Declared } else { Presence::Orphaned };
     let remaining = Claim { identity: snapshot.without_this_cluster(claim), presence, ..claim.clone() };
     if remaining.is_orphaned() {
@@ -164,16 +172,19 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
 
     // The owner has not applied it to this Connect cluster, so a connector of the same name here is another one.
     if !snapshot.is_about(claim, id) {
+        // `Ownership::Claim` rewrites the claim. Here that updates its `presence`.
         if remaining != *claim {
             step.ownership = Ownership::Claim(remaining);
         }
         return false;
     }
-    // The owner has got it by a transfer and has never applied it, so it could not restore its secrets.
+    // The owner has got it by a transfer and has never applied it, so it could not restore its secrets. The connector
+    // stays, with a note in the step and an orphaned claim.
     if claim.transfer.is_some() && snapshot.connectors.contains_key(&id.name) {
         keep_unapplied(step, claim);
         return false;
     }
+    // If other Connect clusters remain in the claim, the release writes this record instead of deleting it.
     step.remaining_claim = Some(remaining).filter(|claim| !claim.identity.is_empty());
     if snapshot.connectors.contains_key(&id.name) {
         step.action = Action::Remove;

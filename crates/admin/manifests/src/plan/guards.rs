@@ -1,5 +1,7 @@
 //! Rejects the steps that a document's author cannot have meant. `vltava apply` and the operator have no such rules of their own.
 //!
+//! An owner is a name under which runs record the objects that they manage. Such a record is a claim.
+//!
 //! An adoption is an owner's first run for an existing object. Its document may have the name of another team's object
 //! by accident, or may rely on the defaults of the cluster from which a mirror has copied the topic.
 
@@ -26,6 +28,7 @@ pub(super) fn reject_losses(step: &mut Step, id: &ObjectId, request: &Request, r
 }
 
 /// Rejects a document that gives its author a super user's or a node's permissions, or takes them from the cluster.
+/// The caller checks only adoptions. `state` has the user's current credentials, ACLs and quotas in the cluster.
 pub(super) fn reject_takeover(
     step: &mut Step,
     id: &ObjectId,
@@ -34,17 +37,21 @@ pub(super) fn reject_takeover(
     snapshot: &Snapshot,
 ) {
     let change = &step.change.user;
+    // `revoked` has the SCRAM mechanisms whose credentials the step deletes, and `removed` has the ACLs that it
+    // deletes.
     let only_allows = change.password.is_none()
         && change.revoked.is_empty()
         && change.removed.is_empty()
         && change.quotas.is_empty()
         && change.added.iter().all(|acl| acl.permission == Permission::Allow);
-    // Added allowances take nothing over. But an owner could set a password with its next run, so it is checked.
+    // Allow ACLs alone take nothing over. A run with an owner is still checked, because its next run is no adoption and
+    // could set a password.
     if request.force_adoption || (only_allows && request.owner.is_none()) {
         return;
     }
 
-    // The brokers may map a new certificate `CN=a` to the existing user `a`, unless that is the owner's own user.
+    // `without_cn` turns `User:CN=a` into `User:a`. The brokers may map a new certificate `CN=a` to that existing user,
+    // which is a takeover unless the user belongs to the same owner.
     let mapped = id.without_cn().filter(|_| request.issues_certificates && snapshot.maps_certificates);
     let is_own =
         |id: &ObjectId| snapshot.claims.get(id).is_some_and(|claim| Some(&claim.owner) == request.owner.as_ref());
@@ -72,9 +79,8 @@ pub(super) fn privilege(id: &ObjectId, state: &UserState, snapshot: &Snapshot) -
     acts_as_node.then_some("a node's or an administrator's user, because it has ClusterAction")
 }
 
-/// The advice on how to allow a rejected adoption.
-/// The operator has no such flag, so the first remedy works for both.
-/// That flag is `--force-adoption`.
+/// The advice on how to allow a rejected adoption. The Kubernetes operator has no `--force-adoption`, so an owner is
+/// first offered a forced transfer, which works for the operator and for `vltava apply`.
 pub(super) fn how_to_force(id: &ObjectId, request: &Request) -> String {
     match request.owner {
         Some(_) => {
@@ -106,6 +112,7 @@ pub(super) fn reject_returning_user(step: &mut Step, id: &ObjectId, request: &Re
          certificate has expired or cannot have leaked, run {}",
         forcing_command(id, request)
     );
+    // `ResourceConflict` is the reason in the status of the Kubernetes resource.
     step.reject_as("ResourceConflict", message);
 }
 
@@ -130,13 +137,14 @@ pub(super) fn reject_removal_of_all_users(plan: &mut Plan, request: &Request) {
     }
 }
 
-/// Rejects each step that is marked with `!`, if the request asks for that.
+/// With `--reject-risky`, rejects each step with a risky difference, such as one that deletes records or revokes
+/// access.
 pub(super) fn reject_risks(plan: &mut Plan, request: &Request) {
     for (id, step) in plan.steps.iter_mut().filter(|_| request.reject_risky) {
         let risks = step.diff.iter().filter_map(|line| Some(format!("`{} {}` {}", line.sign, line.text, line.risk?)));
         let risks: Vec<String> = risks.collect();
         if !risks.is_empty() {
-            // The flag is set only if the risk is the step's sole problem.
+            // The plan still shows the step for review if the risk is its only problem.
             step.is_rejected_as_risky = step.problem.is_none();
             let mut message = risks.join(", and ");
             // A document that has moved to another team's files looks like a removal.

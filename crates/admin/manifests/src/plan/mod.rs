@@ -142,6 +142,7 @@ pub struct Step {
     diff: Vec<Line>,
     /// What the step takes from an object that it adopts. Each continues "it would".
     losses: Vec<String>,
+    /// The line in the document of each field and configuration key that an error may name.
     field_lines: Vec<(String, usize)>,
 }
 
@@ -306,13 +307,14 @@ pub fn plan(request: &Request, snapshot: &Snapshot) -> Plan {
 
     // These checks need all steps together.
     topic::reject_collisions(&mut plan);
+    // This rejects the steps that would end the caller's own password, or take a needed permission from the caller.
     own_access::protect(&mut plan, snapshot);
     guards::reject_removal_of_all_users(&mut plan, request);
     guards::reject_risks(&mut plan, request);
     plan
 }
 
-/// The step for the documents that name one object.
+/// The step for the documents that name one object. There is at least one, and they are in the order of the input.
 fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Step {
     let document = documents[documents.len() - 1];
     let id = &document.id;
@@ -324,7 +326,8 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         ..Step::default()
     };
 
-    // What only adds cannot contradict itself, so the Helm chart may write one document for each ACL.
+    // Only a user in an `add_only` run may have several documents, so that the Helm chart can write one for each ACL.
+    // `user::compare` merges them. Any other duplicate is reported at the last document.
     if documents.len() > 1 && !(request.add_only && id.kind == Kind::User) {
         step.reject(format!("it is also defined at {}; remove one document", documents[0].origin));
         return step;
@@ -332,6 +335,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
 
     let claim = snapshot.claims.get(id);
     let own_claim = claim.filter(|claim| Some(&claim.owner) == request.owner.as_ref());
+    // An annotation can mark the document as paused or unmanaged.
     if document.mode != Mode::Managed {
         exempt(&mut step, id.kind, document.mode, own_claim);
         return step;
@@ -343,6 +347,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         );
         return step;
     }
+    // The removed user's certificate is still valid, and would get the ACLs of a new user with the same name.
     if claim.is_some_and(Claim::is_reservation) && !request.add_only {
         guards::reject_returning_user(&mut step, id, request);
         return step;
@@ -351,12 +356,14 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         step.leave_alone(&format!("because it belongs to the owner {}", claim.owner));
         return step;
     }
+    // `failures` has the objects whose state the snapshot could not read.
     if let Some(problem) = snapshot.failures.get(id) {
         step.fail(problem.clone());
         return step;
     }
 
-    // The comparison fills the step. It returns no identity for an object that must not be claimed.
+    // The comparison fills the step. It returns no identity for an object that must not be claimed: an internal or a
+    // mirrored topic, or a connector for which no Connect worker is known.
     let identity = match &document.spec {
         Spec::Topic(desired) => topic::compare(&mut step, id, desired, request, snapshot),
         Spec::User(_) => user::compare(&mut step, id, documents, request, snapshot),
@@ -364,7 +371,8 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     };
 
     match claim {
-        // A run without an owner may name any object that it does not change, so that an export applies.
+        // The object has another owner. That is a conflict, unless this run has no owner and changes nothing, so that
+        // documents which were exported from the cluster can be applied again.
         Some(claim) if own_claim.is_none() && (request.owner.is_some() || step.differs() || step.sets_secrets()) => {
             // The conflict replaces any problem that the comparison has found.
             let problem = owned_by(id, &claim.owner, request.owner.as_deref());
@@ -428,6 +436,7 @@ fn take_ownership(
         step.add_value("owner", None, Some(owner), None);
     }
 
+    // `user_name` strips `User:` from a principal. The claim stores the resource's name only if it is another one.
     let object = document.id.user_name().unwrap_or(&document.id.name);
     // `since` is the offset of the owner's first record. A first claim gets it only when it is written.
     let claim = Claim {
@@ -438,7 +447,8 @@ fn take_ownership(
         credential: step.change.user.initial_credential,
         ..Claim::default()
     };
-    // A credential that the run is about to set is added to this claim later, so the step needs the claim then too.
+    // A password is recorded only after the run has set it, so `initial_credential` lacks a first password. The step
+    // then needs the claim even if it is unchanged, to add that credential later.
     if own_claim != Some(&claim) || step.change.user.credential.is_some() {
         step.former_claim = own_claim.cloned();
         step.ownership = Ownership::Claim(claim);
@@ -458,6 +468,7 @@ fn keep_unapplied(step: &mut Step, claim: &Claim) {
 /// The step for an object of the owner that no document names.
 fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
     let mut step = Step::default();
+    // The snapshot could not read the object's state.
     if let Some(problem) = snapshot.failures.get(id) {
         step.fail(problem.clone());
         return step;

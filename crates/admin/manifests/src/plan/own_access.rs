@@ -1,4 +1,7 @@
 //! Rejects the steps that would lock the caller out. The next run could neither finish nor undo them.
+//!
+//! A run applies manifests to a cluster, with the caller's credentials. Its plan has a step for each object, such as a
+//! user with its ACLs, and the snapshot is the cluster's state before the run.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -13,7 +16,8 @@ use crate::snapshot::Caller;
 use crate::{Kind, OWNERS_TOPIC, ObjectId, Snapshot};
 
 const REMEDY: &str = "apply this change as another principal";
-/// The operations that a run needs on the cluster, on `_vltava_owners`, and on the topics of its plan.
+/// The operations that a run needs on the cluster, on `_vltava_owners`, which records who owns each object, and on the
+/// topics of its plan.
 const ON_CLUSTER: &[Operation] =
     &[Operation::Alter, Operation::Describe, Operation::AlterConfigs, Operation::DescribeConfigs];
 const ON_OWNERS: &[Operation] = &[Operation::Read, Operation::Write, Operation::Describe];
@@ -44,6 +48,7 @@ fn protect_credential(plan: &mut Plan, caller: &Caller) {
     let Some((mechanism, own_password)) = &caller.scram else { return };
     let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::User, &caller.principal.to_string())) else { return };
     let change = &step.change.user;
+    // `text` is `None` if a dry run cannot read the new password, which then does not count as a replacement.
     let new = change.password.as_ref().and_then(|(password, _)| password.text.as_deref());
     let is_replaced = new.is_some_and(|new| Secret::from(new) != *own_password);
     if (is_replaced && change.keep_old.is_none()) || change.revoked.contains(mechanism) {
@@ -52,6 +57,7 @@ fn protect_credential(plan: &mut Plan, caller: &Caller) {
 }
 
 /// A permission that a run needs, and that the caller's ACLs grant before the plan but not after it.
+/// `ids` are the principals whose ACLs apply to the caller. The result is the first such permission, as text.
 fn lost_permission(plan: &Plan, snapshot: &Snapshot, caller: &Caller, ids: &[ObjectId]) -> Option<String> {
     let before: Vec<&Acl> =
         ids.iter().filter_map(|id| snapshot.users.get(&id.name)).flat_map(|user| &user.acls).collect();

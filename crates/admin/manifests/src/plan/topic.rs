@@ -40,7 +40,7 @@ pub(crate) struct TopicChange {
     pub(crate) create: Option<NewTopic>,
     pub(crate) config: Vec<ConfigChange>,
     pub(crate) partitions: Option<i32>,
-    /// The new replication factor, and whether it is lower than the old one.
+    /// The new replication factor, and whether any partition loses replicas by it.
     pub(crate) replicas: Option<(i16, bool)>,
     pub(crate) delete: Option<Uuid>,
 }
@@ -93,6 +93,7 @@ fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &R
     // A mirror's copy has overrides that no document has had, so it is checked even without an owner.
     // Only such a copy has the entry `FORMER_IDS`.
     let is_checked = request.owner.is_some() || state.setting(FORMER_IDS).is_some();
+    // `reject_losses` does nothing if the step has no losses, or if the request forces the adoption.
     if is_checked && snapshot.is_adoption(id) && !request.add_only {
         guards::reject_losses(step, id, request, "put the present value into the document");
     }
@@ -166,6 +167,7 @@ fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, reques
     let Some(new) = desired.replicas.filter(|new| (*new, *new) != state.replicas || state.is_moving) else { return };
     let old = if lowest == highest { lowest.to_string() } else { format!("{lowest} to {highest}") };
     let risk = (new < lowest).then_some("keeps fewer copies of each record");
+    // As in `set_keys`, a value that the document names is no loss in a run without an owner.
     if let Some(risk) = risk.filter(|_| request.owner.is_some()) {
         step.losses.push(format!("change `replicas: {old}` to {new}, which {risk}"));
     }
@@ -223,6 +225,7 @@ fn is_unmanaged_strategy(key: &str, desired: &Topic) -> bool {
 }
 
 /// Plans to remove each override that the document lacks, except those that the cluster or an administrator maintains.
+/// With `is_adoption`, the removal of a key whose effect is unknown counts as a loss.
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|setting| setting.is_override && !desired.config.contains_key(&setting.key))
     {
@@ -230,6 +233,7 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption
             step.notes.push(note);
             continue;
         }
+        // The key that turns the validation on outlasts runs, so it gets only this note, and is skipped below.
         if SchemaOptions::is_turned_on_by(&old.key, &old.value) {
             step.notes
                 .push(format!("its schema validation stays on; write `{}: true`, or end it with `false`", old.key));
@@ -321,12 +325,14 @@ fn items(list: &str) -> Vec<&str> {
     items
 }
 
-/// What a new value does to records. `None` is a default that is unknown.
-/// The result is `None` for a harmless change, and otherwise the text of the plan's `!` mark.
+/// Rates the change of the topic key `key` from `old` to `new`. `new` is `None` if the override is removed and the
+/// brokers' default is unknown. Returns `None` for a harmless change, and otherwise the warning that the plan prints
+/// with a `!` mark.
 fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
     // A negative limit is no limit.
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
     match (key, new) {
+        // `TABLE_RETENTION_MS` limits the age of the rows in the table to which the topic is written.
         (RETENTION_MS | RETENTION_BYTES | TABLE_RETENTION_MS, Some(new)) => {
             (limit(new) < limit(old)).then_some("deletes records beyond the new limit")
         }
@@ -359,15 +365,18 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (TIMESTAMP_TYPE, new) if old == "LogAppendTime" && new.map(str::trim) != Some(old) => {
             Some("lets records expire by the producers' timestamps")
         }
+        // `PROTECTION` is the key with which the controller rejects the deletion of the topic.
         (PROTECTION, Some(new)) if old == "true" && !new.trim().eq_ignore_ascii_case(old) => {
             Some("allows its deletion")
         }
         (REMOTE, new) if old == "true" && !new.is_some_and(|new| new.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
         }
+        // A strategy derives the name of the registry's subject in which a record's schema must be registered.
         (_, Some(new)) if SchemaOptions::STRATEGY_KEYS.contains(&key) => {
             (new.trim() != old.trim()).then_some("makes schema validation reject the subjects of the old strategy")
         }
+        // `is_turned_on_by` is true only for a key that switches schema validation, with a value that turns it on.
         (_, Some(new)) => match (SchemaOptions::is_turned_on_by(key, old), SchemaOptions::is_turned_on_by(key, new)) {
             (false, true) => Some("rejects records without a registered schema"),
             (true, false) => Some("accepts records without a registered schema"),
@@ -383,6 +392,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     let Some(state) = snapshot.topics.get(&id.name) else { return true };
     step.topic_id = Some(state.id);
     // A topic with another id was created again by someone else, unless a mirror has copied it from the claimed one.
+    // `is_about` checks that the claim has the id of the present topic.
     if state.id.is_zero() || !(state.is_copy_of(claim) || snapshot.is_about(claim, id)) {
         step.notes.push("the topic stays, because its id is not the one that was recorded".to_owned());
         return true;
@@ -400,6 +410,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
             None => "it has no document any more and stays; --delete-topics deletes it",
         };
         step.notes.push(note.to_owned());
+        // `Orphaned` records that the document is gone and the topic stays.
         let kept = Claim { identity: state.id.to_string(), presence: Presence::Orphaned, transfer, ..claim.clone() };
         if kept != *claim {
             step.ownership = Ownership::Claim(kept);

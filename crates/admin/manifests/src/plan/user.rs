@@ -1,5 +1,6 @@
 //! The step for a user: its SCRAM credentials, its ACLs and its quotas.
 //!
+//! An *owner* is the name under which documents are applied. A run without one records nothing and removes no user.
 //! A *claim* is an owner's record for a user. It notes the credential that the owner has given, so that a password that
 //! was deleted or replaced by hand is noticed. An *adoption* is an owner's first run for an existing user, and is
 //! rejected if the step has *losses*: changes that take something from the user. A *transfer* gives a user to another
@@ -94,13 +95,15 @@ pub(super) fn compare(
 
     let is_adoption = snapshot.is_adoption(id);
     if is_adoption {
+        // A takeover gives the document's author the permissions of a super user, a node, or another owner's user.
         guards::reject_takeover(step, id, state, request, snapshot);
     }
     if is_adoption && request.owner.is_some() && *state != absent {
         guard_adoption(step, id, state, request);
     }
 
-    // Not even a forced transfer allows a generated password here, because its message has not named the password.
+    // In an adoption, after a transfer, or with a `PROVIDED` password, the existing password may be someone else's.
+    // Not even a forced transfer allows a generated one then, because the transfer's message does not mention it.
     let is_set_by_others = |claim: &Claim| claim.transfer.is_some() || claim.identity.ends_with(PROVIDED);
     if is_adoption || snapshot.claims.get(id).is_some_and(is_set_by_others) {
         reject_generated_password(step, id, state);
@@ -232,6 +235,7 @@ fn is_set_by_hand(state: &UserState) -> bool {
 }
 
 /// Decides which credential the claim records, and rejects a password that may have been deleted or replaced by hand.
+/// `desired` is the user in the documents, and `state` is the user in the cluster.
 fn track_credential(
     step: &mut Step,
     id: &ObjectId,
@@ -245,11 +249,13 @@ fn track_credential(
     let has_password = state.mechanisms.contains(&ScramMechanism::Sha512);
     let password = desired.password.as_ref().filter(|_| desired.authentication == Some(Authentication::Scram));
 
-    // A claim from another cluster counts like any other, unless a mirror has seen its password intact at the source.
+    // A mirror or a restore can copy a claim from another cluster. Such a claim counts like any other.
     let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
+    // What a mirror has last seen of the owner's password in its source cluster. `None` if it knows nothing of it.
     let at_source = snapshot.at_source.get(id).copied();
-    // The recorded password is forgotten if it is safe to set (intact at the source), if the document has one that is
-    // known to be new, or if this step revokes it.
+    // The recorded password is forgotten, which skips the check below, in three cases: the mirror's source still had
+    // it; it may have changed, but the document's is known not to be the one that was set last (`is_new`); or this step
+    // revokes it.
     let is_changed = !has_password || is_set_by_hand(state) || at_source.is_some();
     let is_renewed = is_changed && password.is_some_and(|password| password.is_new);
     if at_source == Some(AtSource::Intact) || is_renewed || !step.change.user.revoked.is_empty() {
@@ -277,12 +283,14 @@ fn track_credential(
         }
     }
 
-    // Without its claim, a user whose password was deleted looks like a new one. But it leaves its ACLs and quotas
-    // behind, and an owner's first users after the loss are probably its old ones.
+    // Without its claim, a user whose password was deleted looks like a new one. It may be a former user if the
+    // operator has applied its resource before, if it has left ACLs or quotas behind, or if the owner has no claim on
+    // any user yet: an owner's first users after the loss of its claims are probably its old ones.
     let was_applied = password.is_some_and(|password| password.is_of_applied_user);
     let may_be_former = was_applied || *state != UserState::default() || !snapshot.owner_has_users;
     // `may_lack_claims` is set if a restore or a mirror has left out the claims of the former cluster.
     let is_unrecorded = snapshot.may_lack_claims && request.owner.is_some() && claim.is_none() && may_be_former;
+    // The caller overrides this rejection with `force_adoption`, after checking the Secret.
     if is_unrecorded && !has_password && password.is_some_and(|password| !password.is_new) && !request.force_adoption {
         let cause = format!("a restore or a mirror has left out the records of {OWNERS_TOPIC}");
         let remedy = guards::how_to_force(id, request);
@@ -346,7 +354,7 @@ fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bo
 }
 
 /// Plans to set and to remove quotas. A lower limit, or a first one, is a risk and a loss.
-/// With `is_new`, no client has worked without the document's quotas.
+/// With `is_new`, no client has worked without the document's quotas, so a first limit is neither.
 fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: bool, is_new: bool) {
     for (field, key) in QUOTAS {
         let old = state.quotas.get(key).copied();
@@ -362,6 +370,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
                 (None, Some(new)) if !is_new => step.losses.push(format!("add the limit `{field}: {new}`")),
                 _ => {}
             }
+            // `doubt` returns a note if the value is valid but probably not meant.
             step.notes.extend(new_text.and_then(|text| doubt(key, &text)));
             step.change.user.quotas.push((key.to_owned(), new));
         }
@@ -372,6 +381,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
 /// Returns whether the owner's record is deleted.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
     let state = snapshot.users.get(&id.name);
+    // A privilege is the reason why the cluster depends on a user: it is a super user, or it has ClusterAction.
     let privilege = state.filter(|_| snapshot.is_adoption(id)).and_then(|state| guards::privilege(id, state, snapshot));
     if let Some(privilege) = privilege {
         step.notes.push(format!("it stays, because it is {privilege}, and this owner has never applied it here"));
@@ -379,6 +389,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
     }
     // The owner has got the user by a transfer and has never applied it, so it could not restore its password.
     if state.is_some() && claim.transfer.is_some() {
+        // The user stays, and its claim is marked as orphaned.
         keep_unapplied(step, claim);
         return false;
     }

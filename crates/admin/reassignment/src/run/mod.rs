@@ -64,7 +64,7 @@ pub struct Load {
     pub traffic: u64,
 }
 
-/// The reassignments in progress.
+/// The reassignments in progress. `from` omits the replicas that are being added, and `to` those being removed.
 pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
     let moving = snapshot.partitions.iter().filter(|partition| partition.reassignment.is_some());
     moving
@@ -87,6 +87,12 @@ pub fn targets(resumed: &[Move], moves: &[Move]) -> BTreeMap<TopicPartition, Vec
 /// Each broker's load before and after a run.
 pub fn loads(snapshot: &Snapshot, targets: &BTreeMap<TopicPartition, Vec<NodeId>>) -> BTreeMap<NodeId, [Load; 2]> {
     let mut loads: BTreeMap<NodeId, [Load; 2]> = snapshot.brokers.keys().map(|id| (*id, Default::default())).collect();
+    for (id, rack_reads) in &snapshot.rack_reads {
+        for load in loads.entry(*id).or_default() {
+            load.traffic = *rack_reads;
+        }
+    }
+
     for partition in &snapshot.partitions {
         let before = partition.origin();
         let bytes = snapshot.size_of(partition);
@@ -116,10 +122,11 @@ pub async fn execute(
     elects_all: bool,
 ) -> Result<(), Error> {
     let resumed = in_progress(throttle.snapshot);
+    // `Mover` starts the moves and waits for their end. The replication throttle is removed afterwards.
     Mover::new(admin, observer, &resumed, moves).run(throttle, max_moves).await?;
     throttle.remove(admin, observer).await?;
     let targets = targets(&resumed, moves);
-    // These partitions may have another leader than their preferred one.
+    // These partitions may not have their preferred leader. The snapshot is from before the run.
     let displaced = throttle.snapshot.select(|partition| {
         targets.contains_key(&partition.key) || (elects_all && partition.leader != partition.replicas.first().copied())
     });
@@ -156,7 +163,9 @@ pub async fn warning_for_leaderless(admin: &Admin, partitions: &[TopicPartition]
     })
 }
 
-/// Cancels reassignments. Each move leads back to the old replicas. Those that are too late are removed from the list.
+/// Cancels reassignments. Each move leads back: `from` is the reassignment's target, and `to` has the old replicas.
+/// The caller reports `moves` as cancelled, so a move is removed from it if its reassignment has completed before the
+/// cancellation, or if its topic is deleted.
 pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
     // A reassignment without target replicas is a cancellation.
     let outcomes = admin.alter_partition_reassignments(moves.iter().map(|planned| (planned.key.clone(), None))).await;
@@ -171,8 +180,9 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
         }
     }
 
-    // Such a move has completed, or the balancer was first to cancel it when its drain ended. The replicas show which,
-    // but a broker's metadata may lag behind the controller.
+    // A reassignment that had already ended has completed, or Vltava's automatic replica balancer has cancelled it
+    // first, as it does with its own move to a lost broker. The replicas show which, but a broker's metadata may
+    // lag behind the controller.
     let mut now = describe(admin, &ended).await;
     for _ in 0..METADATA_RETRIES {
         // Stale metadata still shows the replicas of the reassignment, which are neither the old nor the new ones.
@@ -185,7 +195,8 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
         tokio::time::sleep(METADATA_INTERVAL).await;
         now = describe(admin, &ended).await;
     }
-    // An ended move stays in the list only if the partition is back on its old replicas.
+    // A move that had already ended stays in the list only if the partition is back on its old replicas. It is also
+    // removed if the metadata is still stale after all retries.
     moves.retain(|planned| {
         !ended.contains(&planned.key) || now.get(&planned.key).is_some_and(|now| now.replicas == planned.to)
     });

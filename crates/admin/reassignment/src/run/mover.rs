@@ -15,7 +15,7 @@ use crate::plan::Move;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// DescribeLogDirs lists all replicas of a broker, so the copied bytes are measured less often.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
-/// After this time without progress, the operator gets a warning.
+/// After this time without progress, the user gets a warning.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the brokers may take to show the new assignment.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,9 +60,12 @@ impl<'a> Mover<'a> {
     }
 
     /// Returns when no reassignment of the run is in progress any more.
+    /// `max_moves` limits the moves that copy data at the same time. A stall causes only a warning.
     pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let resumed: Vec<&Move> = self.running.values().copied().collect();
-        // The resumed moves are throttled like new ones: they are both the starting and the running moves.
+        // `apply` sets the replication throttle for the topics of the moves in its first list, and lists the replicas
+        // of those in its second as throttled. An earlier run may have started these moves, so `start_next` never sees
+        // them.
         throttle.apply(self.admin, &resumed, &resumed).await?;
 
         let mut measured_at = Instant::now();
@@ -77,7 +80,8 @@ impl<'a> Mover<'a> {
             let listed = self.admin.list_partition_reassignments(None).await?;
             let ended = self.running.extract_if(.., |key, _| !listed.contains_key(*key));
             let targets = ended.map(|(key, planned)| (key.clone(), planned.to.clone())).collect();
-            // If another client has cancelled these moves, the run must not start the next ones.
+            // If another client has cancelled these moves, the run must not start the next ones. The caller verifies
+            // the last moves.
             if !self.pending.is_empty() {
                 verify(self.admin, targets).await?;
             }
@@ -105,7 +109,7 @@ impl<'a> Mover<'a> {
         let mut reorder_slots = PARTITIONS_PER_REQUEST;
         let mut starting: Vec<&'a Move> = Vec::new();
         self.pending.retain(|&planned| {
-            // A move that adds no broker copies nothing, so it does not count towards `max_moves`.
+            // A move that adds no broker copies nothing, so `max_moves` does not delay it.
             let slots = if planned.added().next().is_some() { &mut copy_slots } else { &mut reorder_slots };
             let waits = *slots == 0 || self.running.contains_key(&planned.key);
             if !waits {
@@ -117,6 +121,7 @@ impl<'a> Mover<'a> {
 
         self.running.extend(starting.iter().map(|&planned| (&planned.key, planned)));
         let running: Vec<&Move> = self.running.values().copied().collect();
+        // The throttle is set first, so that it limits the moves from their start.
         throttle.apply(self.admin, &starting, &running).await?;
 
         // `move_partitions` lets the controller reject a change of the replica count (KIP-860). So the moves that are
@@ -129,6 +134,7 @@ impl<'a> Mover<'a> {
         outcomes.extend(self.admin.alter_partition_reassignments(resized).await);
 
         for (key, outcome) in outcomes {
+            // A topic that has been deleted since the plan needs no move.
             if let Some(error) = outcome.err().filter(|error| !is_deleted(error)) {
                 return Err(about(error, format!("cannot move {key}")));
             }
@@ -139,6 +145,7 @@ impl<'a> Mover<'a> {
     /// Measures the copied bytes for the progress bar, and warns of each target broker that stops responding.
     async fn measure(&mut self) {
         let receivers: BTreeSet<NodeId> = self.running.values().flat_map(|planned| planned.added()).collect();
+        // `within` is the timeout of this call.
         let directories = self.admin.within(MEASURE_INTERVAL).describe_log_dirs(receivers).await;
         let mut down = BTreeSet::new();
         for (&id, outcome) in &directories {

@@ -39,7 +39,7 @@ pub struct Throttle<'a> {
 impl<'a> Throttle<'a> {
     /// Without `rate`, the rate of an unfinished run stays in force.
     pub fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
-        // These topics have lists from an unfinished run. Only if there are any is a broker's rate that run's.
+        // These topics have lists from an unfinished run. If there are none, a broker's rate is the operator's.
         let topics = throttled_topics(snapshot);
         let existing_rate =
             snapshot.brokers.values().find_map(|broker| own_rate(&broker.configs)?.value.as_ref()?.parse::<u64>().ok());
@@ -81,8 +81,9 @@ impl<'a> Throttle<'a> {
         Some(finding.nodes(ids))
     }
 
-    /// Throttles the `starting` moves. The lists name only `running` moves, which include them, because the size of a
-    /// configuration value is limited.
+    /// Throttles the partition moves in `starting`, which are about to begin. `running` has these and the moves that
+    /// are still in progress. The lists of the affected topics are replaced with the `running` moves only, because all
+    /// moves of the run could exceed the size limit of a configuration value.
     pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Error> {
         // A move that adds no broker copies nothing, and needs no throttle.
         let copies = |planned: &&&Move| planned.added().next().is_some();
@@ -97,7 +98,7 @@ impl<'a> Throttle<'a> {
             self.topics.insert(topic.to_owned());
         }
         alter(admin, changes).await?;
-        // The rates are set once for the run, after the first lists.
+        // The rates are set once for the run, on every broker in the current metadata, and only after the first lists.
         if !std::mem::replace(&mut self.has_set_rates, true) {
             let ids: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
             self.brokers.extend(&ids);
@@ -156,7 +157,7 @@ async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Error> {
             Err(error @ AdminError::Refused { .. }) => {
                 return Err(about(error, format!("cannot change the throttle of broker {}", broker.name)));
             }
-            // The broker has not responded, and is missing from the result.
+            // The broker has not responded, and so is left out of `cleared`.
             Err(_) => {}
         }
     }

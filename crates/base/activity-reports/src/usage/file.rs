@@ -22,12 +22,14 @@ const MIN_REPLACED_BYTES: usize = 1 << 20;
 enum Line {
     /// The format and the tracker's start.
     Header(u32, TimestampMs),
-    /// The last start after a crash. It precedes the runs, so a truncated file that lacks it has no known predecessor.
+    /// The last start after a crash. It precedes the `Run` lines, so a file that is truncated before it also names no
+    /// earlier process.
     Crash(TimestampMs),
     /// The incarnation id of a process.
     Run(String),
     Broker(NodeId, Span),
-    /// The topic's id, when it was first seen, its last use, and the last use of a displaced user.
+    /// The topic's id, when it was first seen, its last use, and the last use by a user that a limit has displaced from
+    /// the tracker.
     Topic(String, TimestampMs, LastUse, Option<TimestampMs>),
     Placement(String, Placement),
     User(String, User),
@@ -60,7 +62,8 @@ impl UsageTracker {
         if is_whole {
             tracker.since_ms = since_ms.min(now_ms);
         } else {
-            // A corrupt line may have had a use that another broker has handed over.
+            // `handed_over` claims that this tracker has all last uses of a broker that has stopped. A corrupt line may
+            // have had one of them.
             for span in tracker.brokers.values_mut() {
                 span.now.handed_over = None;
             }
@@ -70,7 +73,7 @@ impl UsageTracker {
 
     /// Applies one line of the file to the tracker. Returns `None` if the line is corrupt, as is a second header.
     fn apply(&mut self, line: Line) -> Option<()> {
-        // No clock gives other times, and sums of them could overflow.
+        // No clock gives a time outside this range, and sums of such times could overflow.
         let checked = |at_ms: TimestampMs| (0..1 << 50).contains(&at_ms).then_some(at_ms);
         match line {
             Line::Header(..) => return None,
@@ -141,6 +144,7 @@ impl UsageTracker {
     /// `writes_all`, it writes only those that the file lacks or has in an outdated form.
     fn write_lines(&mut self, writes_all: bool, content: &mut Vec<u8>) {
         // Each entry has its current value in `now`, and the value that the file has in `saved`.
+        // A span has the first and the last time at which another broker was seen active, and its last broker epoch.
         for (id, span) in &mut self.brokers {
             let is_behind =
                 |saved: Span| span.now.last_ms - saved.last_ms > PRECISION_MS || span.now.epoch != saved.epoch;
@@ -151,11 +155,12 @@ impl UsageTracker {
         }
 
         for (id, topic) in &mut self.topics {
-            // A placement records that this broker had no replica of the topic, so that a crash cannot have lost a use.
+            // A placement has a number that grows with each change of the topic's partitions, from a time at which this
+            // broker had no replica. If that number is the same after a crash, the crash has lost no use of the topic.
             // A replaced file starts without placements, and the default one needs no line.
             let saved = topic.placement.saved.replace(topic.placement.now).filter(|_| !writes_all);
             let writes_placement = topic.placement.now != saved.unwrap_or_default();
-            // A placement claims that the file has the topic's exact times.
+            // That conclusion needs the exact times of the earlier uses in the file, so a placement forces this line.
             if writes_all || writes_placement || is_outdated(topic.last.saved, topic.last.now) {
                 topic.last.saved = Some(topic.last.now);
                 write_line(
@@ -172,6 +177,7 @@ impl UsageTracker {
             }
         }
 
+        // Each entry has the bytes of this broker's replicas of each topic at one time.
         for sizes in self.sizes.iter_mut().filter(|sizes| writes_all || !sizes.is_saved) {
             sizes.is_saved = true;
             let bytes = sizes.bytes.iter().map(|(id, size)| (id.to_string(), *size));

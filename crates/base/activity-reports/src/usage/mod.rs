@@ -124,7 +124,7 @@ pub struct Span {
     pub first_ms: TimestampMs,
     /// The last time.
     pub last_ms: TimestampMs,
-    /// The broker's epoch at the last time.
+    /// The broker's epoch at the last time. Each new registration with the controller gives it a higher one.
     #[serde(default)]
     pub epoch: i64,
     /// What the broker handed over when it last stopped.
@@ -133,8 +133,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// Adds what another tracker knows about the same broker.
-    /// The handover with the later epoch wins.
+    /// Adds what another tracker knows about the same broker. The handover with the later epoch wins.
     pub fn add(&mut self, other: Span) {
         self.first_ms = self.first_ms.min(other.first_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
@@ -197,8 +196,8 @@ pub struct TopicUse {
     pub topic: String,
     /// When the tracker first had the topic.
     pub first_seen_ms: TimestampMs,
-    /// The broker's crashes after this time have lost no use of the topic, because it had no replica. Absent if the
-    /// last one may have.
+    /// The broker's crashes after this time have lost no use of the topic, because the broker had no replica of it.
+    /// Absent if its last crash may have lost a use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spared_since_ms: Option<TimestampMs>,
     /// The last use by anyone. It outlasts the users.
@@ -239,7 +238,8 @@ pub enum Cause {
 /// it crashed (see [`Crashes`]). `None` without a report.
 ///
 /// A broker without a report may have served clients until the others last saw it, unless it has handed over its uses.
-/// One whose tracker is younger than the others' memory of it has lost its disk, or has run another version.
+/// If a broker's tracker started well after the others first saw that broker serve, its earlier uses are missing: it
+/// has lost its disk, or has run another version.
 pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(TimestampMs, Cause)> {
     // Combine what all reporting brokers have seen of each broker.
     let mut spans: BTreeMap<NodeId, Span> = BTreeMap::new();
@@ -249,7 +249,9 @@ pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(Timestamp
 
     // The start of the tracker itself, even after a crash, because `Crashes` accounts for crashes by topic.
     let start_of = |report: &UsageReport| report.started_ms.unwrap_or(report.since_ms);
+    // Nothing is known from before the oldest tracker.
     let mut since = (reports.values().map(start_of).min()?, Cause::Start);
+    // Each broker whose uses are known only from a later time moves the result forward.
     for (broker, span) in spans {
         // A handover counts only if the broker has not been seen with a later epoch, in which it may have served again.
         let handed_over = span.handed_over.filter(|handover| handover.epoch >= span.epoch);
@@ -291,7 +293,7 @@ impl Crashes {
         Crashes(crashes)
     }
 
-    /// Moves the result of [`known_since`] behind the last crash that may have lost a use of this topic.
+    /// Advances the result of [`known_since`] past the last crash that may have lost a use of this topic.
     pub fn limit(&self, topic: &str, mut since: (TimestampMs, Cause)) -> (TimestampMs, Cause) {
         for crashed in &self.0 {
             // The broker's record is complete from its restart on, or from earlier if it had no replica of the topic

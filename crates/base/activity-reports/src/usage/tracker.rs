@@ -10,8 +10,8 @@ use crate::DAY_MS;
 
 /// A user stays listed for this long after its last use.
 pub const USER_RETENTION_MS: TimestampMs = 30 * DAY_MS;
-/// The client ids of one principal and address in one topic. A client that makes up an id for each connection so
-/// displaces only its own.
+/// The maximum number of client ids of one principal and address in one topic. A client that makes up an id for each
+/// connection thus displaces only its own entries.
 pub(super) const MAX_IDS: usize = 8;
 pub(super) const MAX_USERS_PER_TOPIC: usize = 64;
 /// The memory of all users. Beyond it, the tracker forgets the quarter that was seen longest ago.
@@ -20,16 +20,16 @@ pub(super) const MAX_USER_BYTES: usize = 8 << 20;
 const USER_BYTES: usize = 160;
 /// The sizes of the topics are kept at this interval, and growth is measured from the youngest that are a day old.
 const SIZES_INTERVAL_MS: TimestampMs = DAY_MS / 4;
-/// A shorter time says nothing about a day.
+/// Growth is not extrapolated to a day from a shorter time than this.
 const MIN_GROWTH_WINDOW_MS: TimestampMs = 600_000;
 
 /// The topics in one request of a handover, which must fit into a query.
 const HANDOVER_TOPICS: usize = 10_000;
 
-/// The processes that the tracker remembers. Those that fail before they register add up.
+/// The maximum number of processes that the tracker remembers. Those that fail before they register count too.
 const MAX_RUNS: usize = 100;
 
-/// A value, and the one that the file has.
+/// A value, and its last saved form in the tracker's file. `saved` is `None` if the file lacks it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored<T, S = T> {
     pub(super) now: T,
@@ -76,6 +76,7 @@ pub struct UsageTracker {
     pub(super) crashed_ms: Option<TimestampMs>,
     /// The incarnation ids of the last processes that have kept this tracker, the oldest first.
     pub(super) runs: Vec<Uuid>,
+    /// When each other broker was first and last seen active, and what it handed over when it last stopped.
     pub(super) brokers: BTreeMap<NodeId, Stored<Span>>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
     /// The oldest first.
@@ -109,7 +110,7 @@ impl UsageTracker {
         self.file_bytes = None;
     }
 
-    /// Takes the process that was registered as this broker before. If it did not keep this tracker, as after a time on
+    /// Checks the process that was registered as this broker before. If it did not keep this tracker, as after a run of
     /// Apache Kafka or with a restored directory, its clients are unknown.
     pub fn check_predecessor(&mut self, incarnation: Option<Uuid>, now_ms: TimestampMs) {
         if incarnation.is_none_or(|id| !self.runs.contains(&id)) {
@@ -205,6 +206,7 @@ impl UsageTracker {
 
         // The rest applies only to the last request of a handover, and only if no use was lost.
         let Some(complete) = handover.complete.filter(|_| knows_all_topics) else { return knows_all_topics };
+        // The sender has also seen this broker, but `brokers` is only about the others.
         for (id, span) in handover.brokers.iter().filter(|(id, _)| **id != own_id) {
             self.add_span(*id, *span);
         }
@@ -232,9 +234,11 @@ impl UsageTracker {
         }
     }
 
-    /// Notes a use of a topic by the client with this principal, client id and address.
+    /// Notes a use of a topic by a user, which is a client with this principal, client id and address. `last` has the
+    /// times of its last write and its last read. A topic that `set_topics` has not added is ignored.
     pub fn note_user(&mut self, topic: Uuid, [principal, client_id, host]: [&str; 3], last: LastUse) {
         let Some(topic) = self.topics.get_mut(&topic) else { return };
+        // `add` keeps the later write time and the later read time.
         topic.last.now.add(last);
 
         // Siblings have the same principal and address, and differ only in their client ids.
@@ -315,6 +319,7 @@ impl UsageTracker {
 
     /// A report without topics.
     pub fn report(&self) -> UsageReport {
+        // After a crash, the report also has the tracker's original start, because only the unsaved uses were lost.
         let started_ms = self.crashed_ms.map(|_| self.since_ms);
         let mut report = UsageReport { since_ms: self.complete_since_ms(), started_ms, ..UsageReport::default() };
         for (id, span) in &self.brokers {

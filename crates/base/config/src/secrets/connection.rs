@@ -95,6 +95,7 @@ fn parameters(value: &str, is_address: bool) -> Vec<Range<usize>> {
     // Only `;` ends a property before the query, and only `&` ends a parameter in it.
     let query = value.find('?').unwrap_or(value.len());
     let mut found = Vec::new();
+    // `split` yields each part with its position in the text.
     for (start, property) in split(value, &[';']) {
         let is_parameter = is_address && PROPERTY.is_match(property);
         // `after_secret_name` returns the position after the `=` that follows a name such as `password`.
@@ -143,12 +144,14 @@ fn end_of_secret(value: &str, start: usize, separator: char) -> usize {
         Some(quote @ ('"' | '\'')) => Some(quote),
         _ => None,
     };
-    // Drivers escape a quote in different ways, so only the last one is certain to be outside.
-    // If the quote is never closed, the secret extends to the end of the value.
+    // Drivers escape a quote in different ways, so only the text after the last one is certain to be outside.
+    // If the quote is never closed, the secret extends to the end of the value. A match at 0 is the opening quote.
     let quoted_end = closing.map_or(0, |closing| secret.rfind(closing).filter(|at| *at > 0).unwrap_or(secret.len()));
 
     let mut end = quoted_end;
     for (offset, part) in split(&secret[quoted_end..], &[separator]) {
+        // `offset` is the part's position after `quoted_end`. The first part follows no separator, so it belongs to the
+        // secret even if it looks like `name=`.
         if offset > 0 && PROPERTY.is_match(part) {
             break;
         }

@@ -52,10 +52,13 @@ impl Masker {
         self.passwords.contains(key) || is_secret_name(key)
     }
 
-    /// The positions of the secrets in a value, in order and without overlap.
+    /// The byte ranges of the secrets in a value, in order and without overlap.
     pub fn find(&self, key: &str, value: &str) -> Vec<Range<usize>> {
-        // Secrets in a URL or connection string have an end. The other kinds extend to the end of the value.
+        // This finds the secrets in a URL or connection string. Some keys, such as those that end in `url`, mark their
+        // value as an address whatever its form.
         let mut found = connection::secrets(key, value);
+        // The other secrets extend to the end of the value: from its start if the key is a secret's, from a login
+        // module's first option, or from the first secret header.
         let starts = [self.is_secret(key).then_some(0), jaas_options(value), secret_header(key, value)];
         found.extend(starts.into_iter().flatten().map(|start| start..value.len()));
         found.retain(|range| !range.is_empty() && !is_placeholder(&value[range.clone()]));

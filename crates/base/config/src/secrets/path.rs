@@ -23,7 +23,8 @@ static PLAIN_SEGMENT: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!("^({segment})([/?,;\"' \t\r\n]|$)")).expect("a constant pattern")
 });
 
-/// The part of each URL's path that is not understood.
+/// The byte ranges to hide in `value`, the value of the configuration key `key`: for each URL, what follows the plain
+/// segments of its path. The caller finds the secrets in logins and queries.
 pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     // An identity provider publishes its endpoints, so they are no secrets. Their paths often have a tenant's id, which
     // would look like a token.
@@ -49,6 +50,7 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
         next += plain_length(&value[next..]);
         if value[next..].starts_with(['/', '#']) {
             let end = end_of(value, next, "?");
+            // The `/` or `#` itself stays visible.
             found.push(next + 1..end);
             next = end;
         }

@@ -9,6 +9,7 @@ impl Table {
         for row in self.rows {
             let default = match row.default {
                 Fallback::Is(value) => format!("`{value}`"),
+                // The service computes this default, so the table shows a description instead of a value.
                 Fallback::Derived(words) => words.to_owned(),
                 Fallback::Unset => "unset".to_owned(),
             };
@@ -16,6 +17,7 @@ impl Table {
                 [] => String::new(),
                 aliases => format!(" Older name: {}.", list(aliases)),
             };
+            // `words` describes the key's meaning and unit.
             text += &format!("| `{}` | {default} | {}{aliases} |\n", row.name, row.words);
         }
         for group in self.ignored {

@@ -73,8 +73,8 @@ impl PlugIn<'_> {
         store.secret_access_key = self.get("storage.aws.secret.access.key");
         store.session_token = self.get("storage.aws.session.token");
 
-        // Vltava does not read that file, so the credentials must be in `vltava.store.*` keys, which override the
-        // plug-in's.
+        // Vltava does not read the plug-in's credentials file. So `SECRET` (`vltava.store.secret.access.key`) must be
+        // set. The `vltava.store.*` keys override the plug-in's.
         if self.get("storage.aws.credentials.file").is_some() && value(self.0, SECRET).is_none() {
             let remedy = "set vltava.store.access.key.id and vltava.store.secret.access.key";
             return self.reject("storage.aws.credentials.file", remedy);
@@ -84,7 +84,8 @@ impl PlugIn<'_> {
         }
 
         // Without path-style access, the bucket becomes part of the endpoint's host name. Like the AWS SDK, use a path
-        // anyway if the host is an IP address. An endpoint in `vltava.store.endpoint` is used as it is.
+        // anyway if the host is an IP address, which is assumed unless it starts with a letter. An endpoint in
+        // `vltava.store.endpoint` is used as it is.
         if self.is("storage.s3.path.style.access.enabled", "false")
             && let Some((scheme, host)) = store.endpoint.as_ref().and_then(|url| url.split_once("://"))
             && host.starts_with(|letter: char| letter.is_ascii_alphabetic())
@@ -96,6 +97,7 @@ impl PlugIn<'_> {
         Ok(store)
     }
 
+    /// Translates the keys of the GCS backend. For Google, `secret_access_key` holds a service account's key as JSON.
     fn google(&self) -> Result<StoreConfig, ConfigError> {
         let mut store = self.location(StoreProvider::Google, "storage.gcs.bucket.name")?;
         store.endpoint = self.get("storage.gcs.endpoint.url");
@@ -118,6 +120,7 @@ impl PlugIn<'_> {
         // The account's name is also the first label of a host such as `account.blob.core.windows.net`.
         let account_in_host =
             store.endpoint.as_ref().and_then(|url| Some(url.split_once("://")?.1.split_once(".blob.")?.0));
+        // For Azure, these three fields hold the account's name, its key and a SAS token.
         store.access_key_id =
             self.get("storage.azure.account.name").or(field("AccountName")).or(account_in_host.map(str::to_owned));
         store.secret_access_key = self.get("storage.azure.account.key").or(field("AccountKey"));

@@ -40,6 +40,7 @@ impl RemoteLogTopic {
     pub(crate) fn from_pairs(pairs: &Pairs, default_replicas: i16) -> Result<RemoteLogTopic, ConfigError> {
         let [partitions, replicas, min_isr, retention_ms] = KEYS.map(|(name, min, max)| {
             let key = full_name(pairs, name);
+            // `value` trims the text, and treats an empty one as not set.
             let Some(text) = value(pairs, &key) else { return Ok(None) };
             let number = text.parse::<i64>().ok().filter(|number| (min..=max).contains(number));
             number.map(Some).ok_or_else(|| invalid(&key, text, &format!("a number from {min} to {max}")))

@@ -101,6 +101,7 @@ impl StoreConfig {
             // Aiven's plug-in is a tiered storage plug-in for Apache Kafka. If the file still configures a plug-in, its
             // objects must be in a format that Vltava can read, even with a URL.
             Some(url) => Some(aiven::check_format(pairs).and_then(|()| parse_url(url))?),
+            // This gives `None` if no plug-in is configured either.
             None => aiven::translate(pairs)?,
         };
         let Some(mut store) = located else { return Ok(None) };
@@ -122,17 +123,20 @@ impl StoreConfig {
         }
 
         if let Some(text) = value(pairs, TIMEOUT) {
+            // This rejects anything but a positive integer, so the fallback below is not reached.
             crate::validate(Scope::Broker, TIMEOUT, text)?;
             store.timeout = text.parse().map_or(store.timeout, Duration::from_millis);
         }
 
         store.endpoint = store.endpoint.map(|url| url.trim_end_matches('/').to_owned());
-        // Configured credentials turn the environment off, because a token there would belong to other access keys.
+        // A configured secret or token turns the provider's environment variables off, because a token there would
+        // belong to other access keys. A key id alone does not: for Azure, it is only the account name.
         store.uses_environment = store.secret_access_key.is_none() && store.session_token.is_none();
         store.check().map(|()| Some(store))
     }
 
-    /// The name in this store of an object whose key includes Aiven's `key.prefix`. `None` if it is outside.
+    /// The name in this store of an object that Aiven's plug-in has written. `full_key` includes the plug-in's
+    /// `key.prefix`. `None` if that key does not start with this store's prefix.
     pub fn aiven_name<'a>(&self, full_key: &'a str) -> Option<&'a str> {
         full_key.strip_prefix(&self.prefix)
     }

@@ -44,6 +44,7 @@ impl<'a> Lines<'a> {
         // `unmarked` guesses UTF-16 from its zero bytes, and `marked` recognizes a byte-order mark. `Narrow` is UTF-8
         // or Latin-1, and is not converted.
         let guessed = unmarked(&start);
+        // Binary data can have such zero bytes too, so only text is converted without a mark.
         let fallback = if content == Content::Text { guessed } else { Encoding::Narrow };
         let (encoding, mark_length) = marked(&start).unwrap_or((fallback, 0));
         start.drain(..mark_length);

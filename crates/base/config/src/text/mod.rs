@@ -77,7 +77,8 @@ fn unmarked(start: &[u8]) -> Encoding {
     }
 }
 
-/// Removes the byte-order mark and converts UTF-16. `fallback` decodes what is not UTF-8 then.
+/// Detects the encoding, removes the byte-order mark and converts UTF-16. Input that is not detected as UTF-16 or
+/// UTF-32 is borrowed if it is valid UTF-8, and is otherwise decoded by `fallback`.
 fn decode_with(bytes: &[u8], fallback: fn(&[u8]) -> String) -> Result<Cow<'_, str>, TextError> {
     let (encoding, mark_length) = marked(bytes).unwrap_or_else(|| (unmarked(bytes), 0));
     let bytes = &bytes[mark_length..];
@@ -85,6 +86,7 @@ fn decode_with(bytes: &[u8], fallback: fn(&[u8]) -> String) -> Result<Cow<'_, st
         Encoding::Narrow => Ok(std::str::from_utf8(bytes).map_or_else(|_| fallback(bytes).into(), Cow::Borrowed)),
         Encoding::Utf16 { big_endian } => {
             let mut text = String::new();
+            // `Utf16` is a reader that converts its input to UTF-8, and fails if the input is invalid.
             Utf16::new(bytes, big_endian).read_to_string(&mut text).map_err(|_| TextError::InvalidUtf16)?;
             Ok(text.into())
         }

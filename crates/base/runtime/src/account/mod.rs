@@ -237,7 +237,8 @@ impl Account {
             return permit;
         }
 
-        // Register before the next attempt: a concurrent release either sees the count, or is visible to that attempt.
+        // A release notifies `freed` only while `waiting` is above zero. So register before the next attempt: a
+        // concurrent release either sees the count, or is visible to that attempt.
         let shared = &self.0.counter.shared;
         let _waiting = Waiting::begin(&shared.waiting);
         let _first_in_queue = self.0.queue_lock.lock().await;
@@ -267,6 +268,7 @@ impl Permit {
     }
 
     /// Adds the bytes of another permit of the same account.
+    /// What `other` holds in the account of large requests is released, and not added.
     pub fn merge(&mut self, mut other: Permit) {
         debug_assert!(Arc::ptr_eq(&self.credit.shared, &other.credit.shared), "permits of one account");
         // `other` is left with 0 bytes, so dropping it releases none of them.
@@ -274,6 +276,7 @@ impl Permit {
     }
 
     /// Moves up to `bytes` into a new permit.
+    /// What this permit holds in the account of large requests stays with it in full.
     pub fn split(&mut self, bytes: usize) -> Permit {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;

@@ -87,11 +87,12 @@ impl Calls {
         InFlight(count)
     }
 
-    /// Returns true if a call is still in flight that began before this method last returned false. Only one thread may
-    /// call this method.
+    /// Returns true if a call of this kind is still in flight that began before this method last returned false for
+    /// that kind. Only one thread, the observer, may call this method.
     pub fn has_late(&self, call: Call) -> bool {
         let generation = &self.generations[call as usize];
         let previous = 1 - generation.load(Ordering::Relaxed);
+        // Each thread has its own counters, and this visits those of all threads.
         let is_late = self.counts.iter().any(|count| count[call as usize][previous].load(Ordering::Relaxed) > 0);
         if !is_late {
             // The previous generation has drained, so new calls can use it. Calls in the current one are late if the

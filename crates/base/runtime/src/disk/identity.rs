@@ -28,8 +28,9 @@ impl Disk {
     }
 
     /// A number that changes when the path's file system is remounted, which can lose its unflushed writes. Unlike a
-    /// mount id, it is the same in each container. `None` for file systems other than ext4, XFS and F2FS on Linux, and
-    /// for macOS's startup disk.
+    /// mount id, it is the same in each container. `None` if there is no such number, so that only `boot_id` shows a
+    /// loss: for an in-memory or simulated disk, for Linux file systems other than ext4, XFS and F2FS, and for macOS's
+    /// startup disk.
     pub fn mount_generation(&self, path: &Path) -> Option<u64> {
         if self.is_memory() {
             return None;
@@ -45,8 +46,8 @@ impl Disk {
         let link = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
         let name = link.file_name()?;
 
-        // The kernel creates this directory at the first mount, and does not reuse its inode number. So that number
-        // identifies the mount.
+        // The kernel creates the device's directory when it mounts the file system, and a further mount of it, as in a
+        // container, creates none. The directory's inode number is not reused, so it identifies the mount.
         let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|root| Path::new(root).join(name));
         directories.iter().find_map(|directory| std::fs::metadata(directory).ok()).map(|metadata| metadata.ino())
     }

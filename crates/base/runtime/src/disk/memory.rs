@@ -99,6 +99,8 @@ impl MemoryDisk {
         Ok(directories.chain(files.filter_map(|(child, file)| entry(child, false, file.len(), file.id))).collect())
     }
 
+    /// Renames a file or a directory. A file replaces one that has the new name. A directory's new path is not checked:
+    /// its parent need not exist, and an existing directory is merged with it.
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut namespace = self.namespace.lock();
         if let Some(file) = namespace.files.get(from).cloned() {

@@ -21,6 +21,8 @@ const FILL_CHUNK_BYTES: u64 = 1024 * 1024;
 pub(super) struct OsFile(File, Option<Arc<Calls>>);
 
 impl OsFile {
+    /// Opens a file without truncating it. `calls` are the counters of its directory, which the file keeps for its
+    /// users.
     pub(super) fn open(path: &Path, mode: Open, calls: Option<Arc<Calls>>) -> io::Result<OsFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(mode != Open::Read);
@@ -151,6 +153,7 @@ impl OsFile {
         self.0.set_len(length)
     }
 
+    /// Allocates blocks for this range without changing the file's length.
     #[cfg(target_os = "linux")]
     pub(super) fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
         Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::KEEP_SIZE, offset, length)?)
@@ -220,7 +223,7 @@ pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        // Skip a file that was deleted between `readdir` and `stat`.
+        // Skip an entry that `stat` fails on, such as a file that was deleted after `readdir`, or a dangling link.
         let Ok(file) = metadata_of_file(&entry) else { continue };
         let stamp = file.as_ref().map_or_else(FileStamp::default, |file| FileStamp {
             id: file.ino(),

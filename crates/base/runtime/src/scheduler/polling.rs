@@ -93,7 +93,8 @@ impl Polling {
     fn wait(&self) {
         let since = Instant::now();
         IDLE_SINCE.set(Some(since));
-        // The worker sleeps at once if its last wait was long, or if another worker is already polling.
+        // The worker sleeps at once if `build` has not stored the epoll yet, if its last wait was long, or if another
+        // worker is already polling.
         let Some(epoll) = self.epoll.get().filter(|_| LAST_WAIT.get() < self.max_poll_time).and_then(Mutex::try_lock)
         else {
             return;
@@ -108,7 +109,8 @@ impl Polling {
         // With a zero timeout, `poll` returns at once. `Ok(0)` means that no event is ready.
         let mut poll_fds = [PollFd::new(&*epoll, PollFlags::IN)];
         let tasks = Handle::current().metrics();
-        // tokio counts this worker as searching for work, so it wakes no other worker for a task spawned from outside.
+        // A task that is spawned from outside the runtime enters the global queue. tokio counts this worker as
+        // searching for work and wakes no other, so the loop must watch that queue too.
         while poll(&mut poll_fds, Some(&Timespec::default())) == Ok(0)
             && tasks.global_queue_depth() == 0
             && since.elapsed() < self.max_poll_time

@@ -71,6 +71,7 @@ impl Runtimes {
         let is_polling = cfg!(target_os = "linux") && !poll.is_zero();
 
         if count == 1 || is_polling {
+            // `builder_for` derives the same number of workers from `max_workers` and the environment.
             return Runtimes::start_single(builder_for(max_workers), name, workers, poll);
         }
         Runtimes::start_multiple(name, workers, count)
@@ -85,7 +86,7 @@ impl Runtimes {
         Ok(Runtimes { first, others: Vec::new(), _handles: None, _watchdog })
     }
 
-    /// Starts `count` runtimes with `workers` threads in total, whatever the machine has.
+    /// Starts `count` runtimes with `workers` threads in total, regardless of the machine's number of cores.
     pub fn start_multiple(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
         assert!((2..=workers).contains(&count), "{count} runtimes for {workers} workers");
 
@@ -100,12 +101,14 @@ impl Runtimes {
                 builder.thread_name(format!("{name}-{index}"));
                 builder.max_blocking_threads((BLOCKING_THREADS / count).max(MIN_BLOCKING_THREADS));
             }
-            // The workers of other runtimes cannot help this one, so writes never occupy all of its own.
+            // `Writes` limits how many workers are in a disk write at once, and a further write needs a handoff. The
+            // workers of other runtimes cannot help this one, so the limit leaves one of its own free.
             let writes = Writes::of(&mut builder, own_workers - 1);
             builder.build().inspect(|runtime| watched.push((runtime.handle().clone(), writes)))
         };
         let first = build(0)?;
         let others = (1..count).map(build).collect::<io::Result<Vec<_>>>()?;
+        // The watchdog is a thread that wakes another worker if a write blocks the one that polled the sockets.
         let _watchdog = Watchdog::start(watched)?;
 
         // Register the node, so that `current_node` finds it from each of its runtimes.

@@ -159,7 +159,8 @@ fn watch(runtimes: &[(Handle, Arc<Writes>)], is_stopped: &AtomicBool) {
         for _ in 0..CHECKS_PER_WAKE_UP {
             thread::sleep(CHECK_INTERVAL);
             for (runtime, writes) in runtimes {
-                // The blocked worker may be the one that polled the sockets, so an idle one must take over.
+                // The blocked worker may be the one that polled the sockets. `wake_worker` spawns an empty task, which
+                // wakes an idle worker to take over.
                 if writes.check() {
                     wake_worker(runtime);
                 }

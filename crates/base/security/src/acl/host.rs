@@ -60,6 +60,8 @@ fn range(text: &str) -> Option<IpNet> {
     let (address, bits) = text.split_once('/')?;
     let range = IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok()?;
     // A range within the IPv4-mapped addresses becomes an IPv4 range, because `admits` compares canonical addresses.
+    // `to_canonical` turns only an IPv4-mapped address into IPv4. A range with a prefix of fewer than 96 bits includes
+    // other addresses too, so it stays an IPv6 range.
     match (range.addr(), range.addr().to_canonical(), range.prefix_len().checked_sub(IPV4_MAPPED_PREFIX_BITS)) {
         (IpAddr::V6(_), IpAddr::V4(plain), Some(bits)) => Ipv4Net::new(plain, bits).ok().map(IpNet::V4),
         _ => Some(range),

@@ -173,8 +173,8 @@ impl AclIndex {
         !self.denied_groups.is_empty()
     }
 
-    /// A group of this principal that a DENY ACL applies to. A node that ignores groups could grant the principal too
-    /// much.
+    /// A group of this principal that a DENY ACL applies to. A controller that ignores groups could allow too much of
+    /// such a principal's forwarded request.
     pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
         principal.groups().iter().find(|group| self.denies_every_group || self.denied_groups.contains_key(*group))
     }
@@ -227,6 +227,7 @@ impl AclIndex {
     /// Whether the principal may perform the operation on at least one resource of this type. An ALLOW does not count
     /// if a DENY covers all of its names. As in Kafka (`Authorizer.authorizeByResourceType`), implied operations do not
     /// count either.
+    /// InitProducerId needs this: a producer without a transactional id is authorized if it may write to any topic.
     pub(crate) fn allows_any(
         &self,
         principal: &Principal,

@@ -71,6 +71,7 @@ impl Filter {
             Filter::Any(filters) => first_other_than(filters, false),
             Filter::All(filters) => first_other_than(filters, true),
             Filter::Not(filter) => filter.evaluate(claims).map(|holds| !holds),
+            // Unlike `find`, `find_or_null` also returns a claim that is null, so such a claim exists.
             Filter::Exists(path) => Some(path.find_or_null(claims).is_some()),
             Filter::Compare(left, operator, right) => operator.apply(left.value(claims), right.value(claims)),
             Filter::Matches(operand, pattern) => Some(pattern.matches(operand.value(claims))),
@@ -128,12 +129,15 @@ impl<'a> Parser<'a> {
             return self.any(depth + 1).filter(|_| self.takes(")"));
         }
         if self.takes("!") {
-            // Strimzi ignores the `!` of `!@.a == 1`, which its author cannot have meant. So only a path may follow.
+            // Strimzi ignores the `!` of `!@.a == 1`, which its author cannot have meant. So only a path is read after
+            // `!@`, and an operator behind it makes the filter malformed.
             let negated = if self.takes("@") { Filter::Exists(self.path()?) } else { self.term(depth + 1)? };
             return Some(Filter::Not(Box::new(negated)));
         }
 
         let left = self.operand()?;
+        // The operator is empty if none follows. Only a claim may stand alone: after a literal, `Operator::parse`
+        // rejects the empty word. `=~` matches a regular expression.
         match (self.operator(), left) {
             ("", Operand::Claim(path)) => Some(Filter::Exists(path)),
             ("=~", left) => Some(Filter::Matches(left, self.pattern()?)),

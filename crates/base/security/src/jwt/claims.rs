@@ -47,7 +47,8 @@ impl Claims {
         seconds.map(|seconds| (seconds * 1_000.0).round() as i64).ok_or_else(|| invalid_claim(name))
     }
 
-    /// The token's remaining lifetime, allowing for a clock skew of `skew`.
+    /// The time until the token expires. A clock skew of up to `skew` is tolerated at both ends of its validity, but is
+    /// not added to the lifetime of a token that has not expired.
     pub(super) fn valid_for(&self, now_ms: i64, skew: Duration) -> Result<Duration, TokenError> {
         // The claim `nbf` (not before) is optional, and `exp` (expiry) is required.
         let skew_ms = i64::try_from(skew.as_millis()).unwrap_or(i64::MAX);

@@ -1,4 +1,5 @@
-//! How a claim check compares two values. The rules are those of Jayway's JsonPath, which Strimzi uses.
+//! How a claim check compares two values. A claim check is Strimzi's `oauth.custom.claim.check`: a filter expression
+//! that the claims of a token must satisfy. The rules are those of Jayway's JsonPath, which Strimzi uses.
 
 use std::cmp::Ordering;
 
@@ -50,8 +51,8 @@ impl Operator {
         })
     }
 
-    /// A missing claim is null. `None` where Strimzi rejects the token whatever the rest of the check says, also under a
-    /// negation.
+    /// Applies the operator. A missing claim is passed as null. Returns `None` where Strimzi rejects the token whatever
+    /// the rest of the check says, also under a negation.
     pub(super) fn apply(self, left: &Value, right: &Value) -> Option<bool> {
         // `===` also requires the same JSON type, so it converts nothing.
         let is_identical = || std::mem::discriminant(left) == std::mem::discriminant(right) && equals(left, right);
@@ -74,6 +75,7 @@ impl Operator {
                 (Value::Array(items), _) => has(items, right),
                 _ => false,
             },
+            // The right side is the expected length, of which a fraction is ignored.
             Operator::Size => size(left).is_some_and(|size| right.as_f64().map(f64::trunc) == Some(size as f64)),
             Operator::Empty if left.is_object() => return None,
             // The right side is a boolean: `@.a empty false` holds for a string or a list that is not empty.
@@ -135,7 +137,8 @@ impl Pattern {
     /// empty.
     pub(super) fn matches(&self, value: &Value) -> bool {
         let is_match = |value: &Value| match value {
-            // Only the Kelvin sign and the long s fold to ASCII letters. The letters that replace them do not.
+            // Outside ASCII, only the Kelvin sign and the long s match an ASCII letter when case is ignored. They are
+            // replaced with letters that do not, so the result is Java's.
             Value::String(text) if self.folds_only_ascii => {
                 self.regex.is_match(&text.replace('\u{212a}', "Ǩ").replace('\u{17f}', "š"))
             }

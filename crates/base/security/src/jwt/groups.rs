@@ -37,12 +37,16 @@ impl GroupsClaim {
         self.fallback.as_ref().filter(|_| self.path.find(claims).is_none()).unwrap_or(&self.path)
     }
 
-    /// The groups of a token. The caller must have validated it.
+    /// The groups of a token, which are empty if it lacks the claim. The caller must have validated the token.
+    /// Fails with `TokenError::Claim` if a group is no string, or if the claim is one string with a comma.
     pub fn groups_of(&self, token: &str) -> Result<Vec<String>, TokenError> {
         let claims = Jwt::parse(token)?.claims;
         let path = self.path_in(&claims);
 
-        // Entra ID replaces a long list with a reference to it (OpenID Connect Core, 5.6.2), or with `hasgroups`.
+        // Entra ID replaces a long list with a reference in `_claim_names` (OpenID Connect Core, 5.6.2), or with
+        // `hasgroups`, so such a token has too many groups. A reference names a top-level claim, which is the first
+        // name of a path. `path` may be the fallback just because the claim was replaced, so `self.path` is checked
+        // too.
         let is_elsewhere = claims
             .get("_claim_names")
             .is_some_and(|names| [path, &self.path].iter().any(|path| names.get(path.first()).is_some()))
@@ -51,7 +55,8 @@ impl GroupsClaim {
         let groups = match path.find(&claims) {
             None => &[],
             Some(Value::Array(items)) => items.as_slice(),
-            // Strimzi splits such a list, and an LDAP name looks the same. Either reading could miss a denial.
+            // Strimzi reads `a,b` as two groups, but an LDAP name such as `cn=a,dc=b` is one. The wrong reading could
+            // miss a DENY ACL.
             Some(Value::String(text)) if text.contains(',') => return Err(TokenError::Claim(path.to_string())),
             // A single value is a list of one group.
             Some(one) => std::slice::from_ref(one),

@@ -50,7 +50,7 @@ pub enum KeyUse {
     NotOther,
     /// Only those with `"use": "sig"`.
     Signature,
-    /// All.
+    /// All, whatever their `use` and `key_ops` say.
     Any,
 }
 
@@ -151,7 +151,7 @@ impl KeySet {
 }
 
 impl Key {
-    /// Parses one JWK. `None` if it is malformed, has an unsupported type, or is not meant for verifying signatures.
+    /// Parses one JWK. `None` if it is malformed, has an unsupported type, or has a purpose that `key_use` excludes.
     fn of(jwk: &Value, key_use: KeyUse) -> Option<Key> {
         let text = |name: &str| jwk.get(name).and_then(Value::as_str);
         let bytes = |name: &str| decode_leniently(text(name)?);

@@ -133,6 +133,8 @@ impl Jwt<'_> {
         }
         let (signed, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
+        // `Claims` holds any JSON object, so it also serves for the header. Its `text` fails unless the field is a
+        // non-empty string without surrounding white space.
         let header = Claims::parse(&decode(header)?)?;
         // `crit` lists extensions that a reader must understand (RFC 7515 §4.1.11), and none is supported.
         if header.has("crit") {

@@ -23,7 +23,8 @@ impl ClaimPath {
         rest.is_empty().then_some(path)
     }
 
-    /// Reads the members at the start of a text, which follows a `$` or `@`. Returns the rest too.
+    /// Reads the members at the start of a text, and returns the rest too. The text follows the `$` of a path, or the
+    /// `@` that stands for the claims in a filter. `None` if it starts with no member, or if one is malformed.
     pub(super) fn parse_start(text: &str) -> Option<(ClaimPath, &str)> {
         let mut names = Vec::new();
         let mut rest = text;

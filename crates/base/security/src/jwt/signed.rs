@@ -30,6 +30,8 @@ impl SignedRules {
         self.validate(token, keys, now_ms, false)
     }
 
+    /// Accepts a token whose signature and claims are valid. Of the claims, `text` requires a non-empty string, and
+    /// `texts` takes one string or an array of strings, and returns none for a missing claim.
     fn validate(&self, token: &str, keys: &KeySet, now_ms: i64, checks_audience: bool) -> Result<Accepted, TokenError> {
         let jwt = Jwt::parse(token)?;
         keys.verify(&jwt)?;
@@ -42,10 +44,11 @@ impl SignedRules {
         {
             return Err(TokenError::Audience);
         }
+        // This checks `exp` and `nbf`, and gives the token's remaining lifetime.
         let valid_for = claims.valid_for(now_ms, self.clock_skew)?;
         // The issue time (`iat`) is not used, but it must be present, as in Kafka.
         claims.time_ms("iat")?;
-        // Scopes grant nothing here, so only their type is checked. Keycloak sends an empty one.
+        // Scopes grant nothing here, so only their type is checked. They may be missing, or empty as from Keycloak.
         claims.texts(&self.scope_claim)?;
         Ok(Accepted { subject: claims.text(&self.subject_claim)?.to_owned(), valid_for })
     }

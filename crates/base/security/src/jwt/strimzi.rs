@@ -30,7 +30,8 @@ impl StrimziRules {
     pub fn of(options: Options<'_>) -> Result<StrimziRules, String> {
         options.check_supported()?;
         let issuer = options.text("oauth.valid.issuer.uri");
-        // The second argument of `flag` is the option's default.
+        // The second argument of `flag` is the option's default. This flag only makes the issuer mandatory: one that is
+        // set is checked in any case.
         if options.flag("oauth.check.issuer", true)? && issuer.is_none() {
             return Err("set oauth.valid.issuer.uri, or oauth.check.issuer=false".to_owned());
         }
@@ -38,7 +39,10 @@ impl StrimziRules {
             true => Some(options.text("oauth.client.id").ok_or("oauth.check.audience needs oauth.client.id")?),
             false => None,
         };
+        // This only sets the default of `oauth.check.access.token.type`, which decides whether the type must be
+        // `Bearer`.
         let skips_type = options.flag("oauth.validation.skip.type.check", false)?;
+        // The option is a JSONPath filter that a token's claims must match.
         let claim_check = options.text("oauth.custom.claim.check").map(|filter| {
             ClaimCheck::parse(filter).ok_or(
                 "oauth.custom.claim.check is not supported in this form: use paths of member names, \
@@ -60,7 +64,8 @@ impl StrimziRules {
         keys.verify(&jwt)?;
         let claims = &jwt.claims;
 
-        // This check is separate, because `valid_for` would also apply the skew to `exp`.
+        // `valid_for` checks `nbf` and returns the remaining lifetime. It would also apply the skew to `exp`, so
+        // `exp` is checked first.
         if claims.time_ms("exp")? <= now_ms {
             return Err(TokenError::Expired);
         }
@@ -89,7 +94,8 @@ impl StrimziRules {
                 Some(Value::String(name)) if name.is_empty() => {}
                 Some(Value::String(name)) if name.trim() == name => return Ok(format!("{prefix}{name}")),
                 Some(Value::Number(number)) if !number.is_f64() => return Ok(format!("{prefix}{number}")),
-                // The fallback would give the user another name than Strimzi does, and denials would miss it.
+                // A claim of another type, or with whitespace around it, rejects the token. The fallback would give the
+                // user another name than Strimzi does, and deny ACLs would miss it.
                 Some(_) => return Err(TokenError::Claim(path.to_string())),
             }
         }

@@ -90,7 +90,7 @@ pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Resul
     claims.insert("iat".to_owned(), now.into());
     claims.insert("exp".to_owned(), (now + f64::from(seconds.map_err(|_| invalid(lifetime))?)).into());
 
-    // The claim that names the user must be a string that is not blank.
+    // The claim that names the user must be a string that is not blank. The error names the option that sets it.
     let subject = "unsecuredLoginPrincipalClaimName";
     let claim = options.get(subject).map_or("sub", |name| name.trim());
     if claims.get(claim).and_then(Value::as_str).is_none_or(|name| name.trim().is_empty()) {

@@ -41,11 +41,12 @@ pub fn token_of(message: &[u8]) -> Option<&str> {
     client_first(message).map(|first| first.token)
 }
 
-/// Handles the client's initial response. `validate` checks the token and returns its user.
+/// Handles the client's initial response. `validate` checks the token, and returns its user and remaining lifetime.
 pub(super) fn respond(
     message: &[u8],
     validate: impl FnOnce(&str) -> Result<Accepted, TokenError>,
 ) -> Result<Step, Refused> {
+    // With `log_only`, the server logs the reason, and the client learns only that its credentials are invalid.
     let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
     match validate(first.token) {
         // The authorization id is the user as whom the client wants to act. It must be empty or the token's own user.
@@ -56,6 +57,7 @@ pub(super) fn respond(
             // The server's final message is empty. `by_token` refers only to Kafka's delegation tokens.
             Ok(Step::Done { token: Vec::new(), user: subject, by_token: false, valid_for: Some(valid_for) })
         }
+        // Unlike `Err`, `Step::Refuse` first sends the error response and waits for the client's acknowledgement.
         Err(error) => Ok(Step::Refuse { answer: error_response(&error), reason: error.to_string() }),
     }
 }

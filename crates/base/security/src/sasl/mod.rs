@@ -159,8 +159,8 @@ pub enum SaslServer {
 }
 
 impl SaslServer {
-    /// Handles one client message. `credential` looks up the SCRAM credential of a user or a delegation token.
-    /// `validate` checks an OAUTHBEARER token and returns its user.
+    /// Handles one client message, which SASL calls a `token`. `credential` looks up the SCRAM credential of a user or
+    /// a delegation token. `validate` checks an OAUTHBEARER bearer token and returns its user.
     pub fn respond(
         &mut self,
         token: &[u8],

@@ -66,7 +66,7 @@ impl PlainServer {
         PlainServer { users }
     }
 
-    /// Handles the client's only message.
+    /// Handles the client's only message. The reason of a `client_visible` rejection may be sent to the client.
     pub fn respond(&mut self, token: &[u8]) -> Result<Step, Refused> {
         const MALFORMED: Refused = Refused::client_visible("Invalid SASL/PLAIN response: expected 3 tokens");
         let text = std::str::from_utf8(token).map_err(|_| MALFORMED)?;
@@ -86,11 +86,12 @@ impl PlainServer {
         if !self.users.is_valid_password(user, password.as_bytes()) {
             return Err(Refused::client_visible("Authentication failed: Invalid username or password"));
         }
-        // The authorization id is the user as whom the client wants to act. Acting as another user is not supported.
+        // The authorization id is the user as whom the client wants to act. Like SCRAM, PLAIN rejects another user.
         if !authorization_id.is_empty() && authorization_id != user {
             return Err(super::scram::OTHER_AUTHORIZATION_ID);
         }
-        // PLAIN has no final server message and no delegation tokens, and a password does not expire.
+        // `token` is the server's final message, which PLAIN lacks. `by_token` is for delegation tokens, and
+        // `valid_for` for credentials that expire.
         Ok(Step::Done { token: Vec::new(), user: user.to_owned(), by_token: false, valid_for: None })
     }
 }

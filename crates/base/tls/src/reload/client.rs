@@ -118,12 +118,17 @@ impl Source {
             value: |key: &str| values.get(key).map(String::as_str),
             read: |location: &str| files.read(location),
         };
-        // The choice of protocols and cipher suites does not affect keys and certificates.
+        // `client_tls` decodes the stores into `roots`, the trusted certificates, and `identity`, the client's key and
+        // chain if it has one. It uses the default roots only without a trust store. The `Choice` of protocols and
+        // cipher suites does not affect keys and certificates, so all are allowed here.
         let tls = keys.client_tls(Choice::all(), || self.default_roots.clone())?;
 
         let provider = tls.choice.provider;
         let location = self.keys.certificate_location();
+        // The expiry is that of the client's certificate, or of an issuer in its chain or trust store that expires
+        // earlier.
         let expiry = tls.identity.as_ref().and_then(|identity| Expiry::of(location, identity, &tls.roots));
+        // `checks_name` means that the server's host name is verified (`ssl.endpoint.identification.algorithm=https`).
         let verifier = server_verifier(&tls.roots, tls.checks_name, provider.clone()).map_err(unusable)?;
         // `certified` checks that the key belongs to the leaf certificate.
         let identity = tls.identity.map(|identity| certified(identity, &provider)).transpose();
@@ -220,12 +225,14 @@ pub fn may_reuse_connections(config: &ClientConfig) -> bool {
     !(has_trust_store && revocation::is_enforced())
 }
 
+/// Reloads the stores of all clients whose files have changed.
 pub(super) fn reload() {
     for stores in CLIENTS.all().iter() {
         stores.loaded.reload();
     }
 }
 
+/// The expiry of each client certificate that is in use.
 pub(super) fn certificates() -> Vec<Expiry> {
     CLIENTS.all().iter().filter_map(|stores| stores.loaded.current().expiry.clone()).collect()
 }

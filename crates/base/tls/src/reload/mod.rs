@@ -22,7 +22,7 @@ pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reloads the files that have changed, and closes the connections of revoked peers. Waits for the disk.
 pub fn reload_now() {
-    // The lists come first, because decrypting a key store can take seconds.
+    // The revocation lists come first, because decrypting a key store can take seconds.
     revocation::reload();
     server::reload();
     client::reload();
@@ -44,10 +44,11 @@ impl<T> InUse<T> {
         InUse(Mutex::new(Vec::new()))
     }
 
+    /// Registers a value, so that `all` returns it until the returned `Arc` and its clones are dropped.
     pub(crate) fn add(&self, value: T) -> Arc<T> {
         let value = Arc::new(value);
         let mut all = self.0.lock();
-        // The scan happens only before the vector would grow, so its cost is amortized.
+        // The entries of dropped values are removed only before the vector would grow, so the cost is amortized.
         if all.len() == all.capacity() {
             all.retain(|known| known.strong_count() > 0);
             // Spare capacity for as many values again keeps the next scan far enough away.

@@ -11,8 +11,9 @@ use super::verdict::Judge;
 use super::{all_trusted, in_force, is_enforced};
 use crate::reload::InUse;
 
+/// The watched peers, as weak references. A peer leaves when its `PeerWatch` is dropped.
 static PEERS: InUse<Peer> = InUse::new();
-/// The lists of the last round. The lock also serializes rounds.
+/// The revocation lists that the last call of `close_revoked` used, by file. The lock also serializes those calls.
 static CHECKED_LISTS: Mutex<Vec<Arc<Vec<List>>>> = Mutex::new(Vec::new());
 
 struct Peer {
@@ -59,11 +60,12 @@ pub fn close_when_revoked(
     Some(PeerWatch { _peer: PEERS.add(peer) })
 }
 
-/// Checks the new connections, or all of them if a list has changed.
+/// Closes the connections whose peer is revoked. It checks the new connections, or all if a list has changed.
 pub(super) fn close_revoked() {
     let mut checked_lists = CHECKED_LISTS.lock();
     let lists = in_force();
-    // A reload replaces the `Arc` of a file's lists, so the pointers show a change.
+    // `lists` has the current lists of each revocation file in the process. A reload replaces the `Arc` of a file's
+    // lists, so the pointers show a change.
     let has_changed = !lists.iter().map(Arc::as_ptr).eq(checked_lists.iter().map(Arc::as_ptr));
     checked_lists.clone_from(&lists);
 
@@ -77,7 +79,8 @@ pub(super) fn close_revoked() {
         return;
     }
 
-    // `Judge` looks up a chain in the revocation lists. It needs the trusted CAs to find the issuers.
+    // `Judge` looks up a chain in the revocation lists, and returns the subject and serial number of its revoked
+    // certificate. It needs the trusted CAs to find the issuers.
     let trusted = all_trusted();
     let judge = Judge::new(&lists, &trusted);
     let mut closed = Vec::new();

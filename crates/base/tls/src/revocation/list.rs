@@ -22,6 +22,7 @@ pub(super) struct List {
     /// The CA's name in DER.
     issuer: Vec<u8>,
     pub(super) issuer_text: String,
+    /// The id of the CA's key that has signed the list, if the list names it.
     pub(super) key_id: Option<Vec<u8>>,
     /// In seconds since 1970.
     pub(super) next_update: Option<i64>,
@@ -71,6 +72,7 @@ impl List {
     /// Parses one list in DER. Its signature is verified separately, by `verify_signatures`.
     fn parse(der: &[u8]) -> Result<List, String> {
         let (_, parsed) = x509_parser::parse_x509_crl(der).map_err(|_| MALFORMED)?;
+        // `Signed` splits the DER into the signed part (`message`), the algorithm and the signature.
         let signed = Signed::of(der).ok_or(MALFORMED)?;
         let entries = &parsed.tbs_cert_list.revoked_certificates;
         // The parser reports entries that it cannot read as an absent field. The list would then revoke nothing.
@@ -83,7 +85,9 @@ impl List {
             return Err(format!("the list of {issuer_text} is signed with an unsupported algorithm, such as SHA-1"));
         }
 
-        // A distribution point only narrows what the list covers. Its entries are revoked in any case.
+        // Extensions that are marked critical change the meaning of a list, for example to the changes since another
+        // list (a delta) or to the certificates of other CAs (an indirect list). The issuing distribution point is
+        // accepted: it narrows which certificates the list covers, and the entries are revoked in any case.
         let is_unknown = |extension: &&X509Extension<'_>| {
             extension.critical && extension.oid != OID_X509_EXT_ISSUER_DISTRIBUTION_POINT
         };

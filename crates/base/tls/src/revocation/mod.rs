@@ -31,6 +31,7 @@ use crate::{Roots, day};
 /// The key that names the file.
 pub const CRL_LOCATION: &str = "vltava.ssl.crl.location";
 
+/// The files in force. An `InUse` holds weak references, so an entry ends with its last `Arc`.
 static FILES: InUse<ListFile> = InUse::new();
 /// The trust stores of all verifiers. They have the CAs that sign the lists.
 static TRUST_STORES: InUse<Roots> = InUse::new();
@@ -48,7 +49,8 @@ pub struct RevocationFile {
 }
 
 impl RevocationFile {
-    /// Reads the file. The signatures of its lists are verified with `trusted`, and with the trust stores in use.
+    /// Reads the file. The signatures of its lists are verified with `trusted`, and with the trust stores in use. The
+    /// list of a CA that none of them has is accepted, because that CA may be an intermediate which only peers present.
     ///
     /// If the process already enforces this file and it has become unusable, the previous lists stay in force.
     pub fn open(system: &'static dyn FileSystem, location: &str, trusted: Roots) -> Result<RevocationFile, String> {
@@ -57,7 +59,7 @@ impl RevocationFile {
         let failed = |location: &str, error: String| format!("{CRL_LOCATION}: {}: {error}", shown_location(location));
 
         if let Some(file) = FILES.all().into_iter().find(|file| file.location == location) {
-            // The earlier caller may not have known the CA.
+            // A list may have been accepted unverified, from a CA that only this caller's `trusted` makes known.
             list::verify_signatures(&file.lists.current(), &all_trusted()).map_err(|error| failed(location, error))?;
             return Ok(RevocationFile { _file: file, _trusted: trusted });
         }

@@ -1,4 +1,4 @@
-//! Decides whether a chain is revoked: whether a list has its first certificate, or any CA above that.
+//! Decides whether a chain is revoked: whether a revocation list (CRL) has its first certificate, or a CA above it.
 //!
 //! webpki's own check is not used. It skips CAs that are in the trust store, and knows neither certificates that are
 //! trusted themselves nor those of X.509 version 1.
@@ -48,8 +48,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The subject and the serial number of the revoked certificate, if there is one. `chain` starts with the peer's
-    /// own.
+    /// The subject and the serial number of the revoked certificate, if there is one. `chain` has DER certificates,
+    /// and starts with the peer's own. A certificate that cannot be parsed counts as revoked.
     pub(super) fn revoked(&self, chain: &[&[u8]]) -> Option<String> {
         let (own, intermediates) = chain.split_first()?;
         let Some(own) = Certificate::parse(own) else {
@@ -62,10 +62,12 @@ impl<'a> Judge<'a> {
         }
         let known: Vec<&Certificate<'_>> = presented.iter().chain(&self.trusted).collect();
 
-        // Most peers pass here, without the verification of any signature.
+        // A list names a certificate if it has its issuer's name and its serial number. Most peers pass here, without
+        // the verification of any signature.
         let is_named = |certificate: &&Certificate<'_>| self.lists.iter().any(|list| list.names(&certificate.parsed));
         let named = std::iter::once(&own).chain(known.iter().copied()).find(is_named)?;
-        // In a longer chain, a matching issuer name and serial number are enough to reject the peer.
+        // A chain over the limit is not searched, so any named certificate rejects the peer, even a trusted CA that is
+        // not above it.
         if chain.len() > MAX_CHAIN {
             return Some(named.describe());
         }

@@ -21,16 +21,16 @@ const CONSTRUCTED: u8 = 0x20;
 pub(super) fn is_key_within_limits(scheme: &EncryptionScheme) -> bool {
     match scheme.pbes2().map(|parameters| &parameters.kdf) {
         Some(Kdf::Pbkdf2(kdf)) => u64::from(kdf.iteration_count) <= MAX_ROUNDS,
-        // A cost of 0 would make the library panic.
         Some(Kdf::Scrypt(kdf)) => {
             // scrypt processes 128 · N · r · p bytes, for the cost N, the block size r and the parallelization p.
             let blocks = kdf.cost_parameter.saturating_mul(kdf.block_size.into());
             let bytes = blocks.saturating_mul(kdf.parallelization.into()).saturating_mul(128);
+            // The range excludes 0, because a cost of 0 would make the library panic.
             (1..=MAX_SCRYPT_BYTES).contains(&bytes)
         }
         // The cost of another key derivation function is unknown.
         Some(_) => false,
-        // The caller has already handled the schemes older than PBES2.
+        // A scheme older than PBES2 does not get here: the caller decrypts it with another library, or rejects it.
         None => true,
     }
 }

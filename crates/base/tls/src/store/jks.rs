@@ -62,6 +62,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
                 }
                 // As in Java, the leaf certificate of a key is trusted too.
                 entries.trusted.extend(chain.first().cloned());
+                // An `Identity` is a key with the certificates to present in a handshake, so it needs at least one.
                 if let Some(password) = key_password
                     && !chain.is_empty()
                 {
@@ -103,6 +104,7 @@ fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
 /// Extracts the data of an encrypted key, `SEQUENCE { algorithm, OCTET STRING }`. The algorithm is ignored, because JKS
 /// has only Sun's proprietary one.
 fn masked(protected: &[u8]) -> Result<&[u8], StoreError> {
+    // `content` returns the content of the first DER element, which must have this tag, and the bytes after it.
     let (parts, _) = content(protected, SEQUENCE).ok_or(MALFORMED)?;
     let (_, masked) = content(parts, SEQUENCE).ok_or(MALFORMED)?;
     content(masked, OCTET_STRING).map(|(masked, _)| masked).ok_or(MALFORMED)

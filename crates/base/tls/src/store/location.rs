@@ -10,9 +10,11 @@ pub fn shown_location(location: &str) -> &str {
         let classes = [u8::is_ascii_uppercase, u8::is_ascii_lowercase, u8::is_ascii_digit];
         part.len() >= SECRET_CHARS && classes.iter().all(|class| part.as_bytes().iter().any(class))
     };
+    // A PEM block has several lines, and its first and last ones have runs of five hyphens.
     let is_pem = location.contains("-----") || location.contains('\n');
     // `eyJ` is the Base64 of `{"`, with which a JWT's header starts.
     let is_jwt = location.starts_with("eyJ");
+    // A long text without a directory or a file extension is taken for a token, whatever its characters.
     let is_opaque = location.len() >= SECRET_CHARS && !location.contains(['/', '.']);
     if is_pem || is_jwt || is_opaque || location.split(['/', '.']).any(is_random) {
         return "[hidden: it looks like a key or a token, but must be a file's path]";

@@ -98,7 +98,8 @@ struct Entries {
     trusted: Roots,
 }
 
-/// The first private key of a store, with its chain. `key_password` decrypts a key that has its own password.
+/// The first private key of a store, with its chain. `password` opens a JKS or PKCS#12 store. `key_password` decrypts a
+/// PEM key, or a JKS key that has its own password. A PKCS#12 key must have the store's password.
 pub fn identity(
     bytes: &[u8],
     kind: StoreKind,
@@ -110,6 +111,7 @@ pub fn identity(
         // One PEM file holds both the key and the chain.
         StoreKind::Pem => identity_of_pem(bytes, bytes, key_password),
         StoreKind::Java => {
+            // Without a key password, a JKS key is decrypted with the store's password.
             java(bytes, password, key_password.or(password))?.keys.into_iter().next().ok_or(StoreError::NoKey)
         }
     }

@@ -11,7 +11,7 @@ use crate::der::{EXPLICIT, OBJECT_IDENTIFIER, SEQUENCE, content};
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
 /// The label of an encrypted private key.
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
-/// The object identifiers of extended key usages.
+/// The object identifiers of extended key usages, in DER without tag and length.
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0];
@@ -28,6 +28,8 @@ pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Resu
 /// Parses all certificates in a PEM text.
 pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
     let mut roots = Vec::new();
+    // `normalized` keeps the blocks whose label ends with this word, and rewrites them in the strict form that the
+    // parser needs.
     for certificate in CertificateDer::pem_slice_iter(pem_blocks::normalized(text, "CERTIFICATE")?.as_bytes()) {
         roots.extend(without_trust_settings(certificate.map_err(|_| MALFORMED)?));
         if roots.len() > MAX_CERTIFICATES {
@@ -61,7 +63,7 @@ fn rejected_usages(settings: &[u8]) -> Option<Vec<&[u8]>> {
     Some(usages)
 }
 
-/// Parses the first private key in a PEM text.
+/// Parses the first private key in a PEM text. An encrypted key takes precedence over one that is not.
 pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
     let text = pem_blocks::normalized(text, "PRIVATE KEY")?;
     let text = text.as_bytes();
@@ -75,10 +77,11 @@ pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<
     }
 }
 
-/// Decrypts a PKCS#8 private key.
+/// Decrypts a PKCS#8 private key. `protected` is its `EncryptedPrivateKeyInfo` in DER. The error `Protection` means
+/// that this structure is corrupt, or that its encryption scheme is not supported.
 pub(super) fn decrypt_key(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    // The older schemes of PKCS#12, such as PBE-SHA1-3DES, need another library. Of the others, only PBES2 is
-    // supported.
+    // `protects` recognizes the older schemes of PKCS#12, such as PBE-SHA1-3DES, which need another library. Of the
+    // other schemes, only PBES2 is supported.
     if pkcs12::protects(protected) {
         return pkcs12::decrypt_key(protected, password);
     }
@@ -86,7 +89,8 @@ pub(super) fn decrypt_key(protected: &[u8], password: &str) -> Result<PrivateKey
     if key.encryption_algorithm.pbes2().is_none() {
         return Err(StoreError::Protection);
     }
-    // The key specifies its own derivation cost, which could take hours or all memory.
+    // The key's header sets the cost of deriving the cipher key from the password. Without a limit on it, decryption
+    // could take hours or all memory.
     if !effort::is_key_within_limits(&key.encryption_algorithm) {
         return Err(StoreError::Effort);
     }

@@ -24,7 +24,9 @@ struct Open<'a> {
 }
 
 /// The blocks whose label ends with `wanted`, with the markers and the Base64 on a line each. Other text is dropped.
+/// For example, `PRIVATE KEY` also selects `RSA PRIVATE KEY`.
 pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreError> {
+    // This removes a byte-order mark, converts UTF-16, and reads a line that is not UTF-8 as Latin-1.
     let text = config::text::decode(bytes).map_err(StoreError::Encoding)?;
     let mut blocks = String::new();
     let mut open: Option<Open<'_>> = None;

@@ -1,4 +1,5 @@
-//! PKCS#12 (RFC 7292): the default format of Java's keytool.
+//! PKCS#12 (RFC 7292): the default format of Java's keytool. A store wraps each key and each certificate in a "bag",
+//! with its attributes. A key and its leaf certificate have the same attribute "local key id".
 
 use std::collections::HashSet;
 
@@ -27,15 +28,16 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Entries, Stor
     }
 
     let mut entries = Entries::default();
-    // Read only the first key. Callers need no other, and building a chain searches all certificates.
+    // Read only the first key that has a certificate. Callers need no other, and building a chain searches all
+    // certificates.
     let first = archive.keys.iter().find_map(|key| Some((key, leaf_certificate(key, &archive.certs)?)));
     if let Some((key, own)) = first {
         let key = PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into();
         entries.keys.push(Identity { chain: chain_of(own, &archive.certs), key });
     }
 
-    // OpenSSL marks no certificate as trusted, so all certificates of a store without keys are trusted.
-    // As in Java, the leaf certificate of a key is trusted too. A key and its certificate have the same local key id.
+    // `bag.trusted` is Java's mark for a trusted certificate. OpenSSL does not set it, so all certificates of a store
+    // without keys are trusted. As in Java, the leaf certificate of a key is trusted too.
     let key_ids: HashSet<&[u8]> =
         archive.keys.iter().filter_map(|key| Some(key.local_key_id.as_ref()?.as_ref())).collect();
     let is_of_key = |bag: &CertificateBag| bag.local_key_id.as_deref().is_some_and(|id| key_ids.contains(id));

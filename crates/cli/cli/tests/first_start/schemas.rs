@@ -73,6 +73,10 @@ fn schemas_are_checked_compared_and_deleted() {
     assert_eq!(shop.ok("schemas config s --compatibility forward"), "compatibility FORWARD, mode READWRITE\n");
     shop.ok("schemas check s note.avsc");
     shop.ok("schemas register s note.avsc");
+    // The schema is backward compatible with version 2, but not with version 1.
+    shop.ok("schemas config s --compatibility BACKWARD_TRANSITIVE");
+    shop.ok("schemas check s@latest note.avsc");
+    shop.ok("schemas config s --compatibility forward");
     assert_eq!(shop.ok("schemas get s").replace([' ', '\n'], ""), WITH_NOTE);
     assert_eq!(shop.json(0, "schemas get --id 1")["schema"], ORDER);
     assert_eq!(shop.ok("schemas config s --policy lenient"), "compatibility FORWARD, mode READWRITE, policy LENIENT\n");

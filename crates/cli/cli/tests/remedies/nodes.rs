@@ -201,6 +201,20 @@ async fn token_keys_that_cannot_be_loaded_are_reported_until_the_provider_respon
     operator.wait_until_cleared("token-keys-failing").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_show_that_the_balancer_of_a_dedicated_controller_is_blocked() {
+    let builder = TestCluster::separate(1, 1).set("vltava.balancer.enable", "true");
+    let cluster = builder.set("vltava.balancer.broker.timeout.ms", "3000").start().await;
+    let operator = Operator::of(cluster.address(1));
+    operator.change(&cluster, "vltava topics create orders --partitions 1 --replication-factor 1").await;
+    operator.change(&cluster, "vltava configs alter --broker-defaults --set vltava.balancer.drain=1").await;
+
+    let condition = operator.wait_for("balancer-blocked").await;
+    operator.wait_for_output(condition["command"].as_str().unwrap(), "blocked: 1 partition cannot move").await;
+    operator.change(&cluster, "vltava cluster drain 1 --cancel").await;
+    operator.wait_until_cleared("balancer-blocked").await;
+}
+
 /// Only the controller's file has the balancer's keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_balancer_names_its_partitions_and_continues_when_a_broker_is_added() {

@@ -129,6 +129,7 @@ async fn a_lookup_tests_each_time_and_compares_numbers_as_numbers() {
     user.run("produce orders records --json-lines -p 0").succeeded();
     let offsets = |flags: &str| user.run(&format!("consume orders --format %o, {flags}")).succeeded();
     assert_eq!(offsets("--from 2005-01-01 --to 2006-01-01").out, "0,3,");
+    assert_eq!(offsets("--to earliest").out, "");
     assert_eq!(offsets("--filter value.price<'30'").out, "1,");
     assert_eq!(offsets("--filter value.price>100").out, "0,2,");
     assert!(offsets("--filter value.other==null").err.contains("`not FIELD exists`"));

@@ -32,7 +32,8 @@ impl Read for Unpacker<'_> {
             if read > 0 || buffer.is_empty() {
                 return Ok(read);
             }
-            // The member has ended. Another one follows if the remaining input starts with the magic number.
+            // The member has ended, and `get_ref` has the input that the decoder has not consumed. Another member
+            // follows if that starts with the magic number.
             let rest = *self.member.get_ref();
             self.is_portable &= rest.is_empty();
             if !rest.starts_with(&MAGIC) {
@@ -43,6 +44,7 @@ impl Read for Unpacker<'_> {
     }
 }
 
+/// Compresses the input as one member. `level` is 1 to 9, or `None` for the default.
 pub(super) fn pack(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
     let level = level.map_or(flate2::Compression::default(), |level| flate2::Compression::new(level.unsigned_abs()));
     // The capacity is only an estimate: half of the input, and room for the header and the trailer.

@@ -79,6 +79,7 @@ fn has_valid_end(block: &[u8]) -> Option<bool> {
     // The length of the previous match. It starts at the margin, so that a block without a match passes that check.
     let mut last_match = LAST_MATCH_MARGIN;
     loop {
+        // The token's high nibble starts the number of literals, and its low nibble the match length minus `MIN_MATCH`.
         let token = *block.get(at)?;
         at += 1;
         let literals = length(token >> 4, &mut at)?;
@@ -87,7 +88,7 @@ fn has_valid_end(block: &[u8]) -> Option<bool> {
         if at == block.len() {
             return Some(literals >= LAST_LITERALS && last_match + literals >= LAST_MATCH_MARGIN);
         }
-        // The offset of the match, then its length.
+        // Skip the match's offset of two bytes. The rest of its length follows.
         at += 2;
         last_match = MIN_MATCH + length(token & 0x0f, &mut at)?;
     }

@@ -8,8 +8,11 @@
 //! | runs | three broker timeouts after the broker was first seen running without it |
 //! | is in a crash loop | whenever it is outside the ISR |
 //!
-//! A replica that a move adds has no time limit, because its copy may be long. Its copy is *stalled* if its broker runs
-//! and its size stays the same for a broker timeout.
+//! A replica that a move adds has no time limit unless its directory fails, because its copy may be long. Its copy is
+//! *stalled* if its broker runs and its size stays the same for a broker timeout.
+//!
+//! The *broker timeout* is `vltava.balancer.broker.timeout.ms`. A broker *runs*, or is active, if it is unfenced and
+//! not shutting down. It is in a *crash loop* if it keeps restarting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,9 +34,9 @@ pub(super) enum Cause {
 struct Absence {
     since: Duration,
     cause: Cause,
-    /// When it was first seen `Behind`.
+    /// When it was first seen `Behind`. A later change of the cause does not reset it.
     first_behind_at: Option<Duration>,
-    /// The reported size of a new replica.
+    /// The reported size of the replica, if a reassignment adds it.
     copied_bytes: Option<u64>,
     /// When that size or the cause last changed.
     progressed_at: Duration,
@@ -58,15 +61,16 @@ impl Absence {
 pub(super) struct Absences {
     replicas: BTreeMap<(TopicPartition, NodeId), Absence>,
     crash_loops: CrashLoops,
-    /// Over a third of the brokers run and do not catch up. The cause is then likely to be a leader, the network or
-    /// the load, and copies would add to it.
+    /// Over a third of the registered brokers run and do not catch up. The cause is then likely to be a leader, the
+    /// network or the load, and copies would add to it.
     is_lag_widespread: bool,
     /// For each broker, the partitions whose copy to it is stalled.
     stalled_copies: BTreeMap<NodeId, BTreeSet<TopicPartition>>,
 }
 
 impl Absences {
-    /// Updates the timers from the cluster's state in this round, and derives the crash loops and the stalled copies.
+    /// Updates the timers, and derives the crash loops, the stalled copies and `is_lag_widespread`. The balancer calls
+    /// it in each round, and `context` has that round's time, settings and state of the cluster.
     pub(super) fn observe(&mut self, context: &Context<'_>) {
         let now = context.now;
         // The map is rebuilt, so a replica that has joined the ISR or no longer exists loses its timer.
@@ -77,6 +81,7 @@ impl Absences {
                 let Some(cause) = cause_of(context, partition, id) else { continue };
                 let key = (partition.key.clone(), id);
                 let before = earlier.remove(&key);
+                // `since` survives a change of the cause. `progressed_at` survives only if the cause and the size stay.
                 let with_same_cause = before.filter(|before| before.cause == cause);
                 let copied_bytes = partition.copied_bytes.get(&id).copied();
                 let without_progress = with_same_cause.filter(|before| before.copied_bytes == copied_bytes);
@@ -91,6 +96,7 @@ impl Absences {
                     is_new: partition.adding.contains(&id),
                 };
 
+                // The delay is the broker timeout, but at least the time for which a report of the size is valid.
                 let has_stood_still = now >= absence.progressed_at + context.settings.stalled_copy_delay();
                 if absence.is_new && cause == Cause::Behind && has_stood_still {
                     self.stalled_copies.entry(id).or_default().insert(partition.key.clone());
@@ -99,7 +105,8 @@ impl Absences {
             }
         }
 
-        // The copy of a new replica is outside the ISR by design, and a failed directory is no matter of restarts.
+        // The brokers that are catching up after a restart. For one that has been down repeatedly, that time counts
+        // towards a crash loop. The copy of a new replica is outside the ISR by design, so it does not count.
         let behind = self.replicas.iter().filter(|(_, absence)| absence.cause == Cause::Behind && !absence.is_new);
         let catching_up: BTreeSet<NodeId> = behind.map(|((_, id), _)| *id).collect();
         self.crash_loops.observe(context, &catching_up);
@@ -149,7 +156,8 @@ impl Absences {
     }
 }
 
-/// `None` for a replica in the ISR. Without a leader no replica can join the ISR, so that time does not count.
+/// Why the replica is outside the ISR. Returns `None` for a replica in the ISR, and while the partition has no leader,
+/// because no replica can join the ISR then. A replica in a failed log directory (`offline`) always has a cause.
 fn cause_of(context: &Context<'_>, partition: &PartitionState, id: NodeId) -> Option<Cause> {
     if partition.offline.contains(&id) {
         Some(Cause::FailedDirectory)

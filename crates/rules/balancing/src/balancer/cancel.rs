@@ -1,4 +1,7 @@
 //! Cancelling the balancer's own moves. A reassignment of another client is never changed.
+//!
+//! The *balancer* runs in the active controller, and reassigns partitions by itself. A *move* is one such reassignment.
+//! A broker is *drained* if the operator has requested that all its replicas move away.
 
 use super::{Balancer, Context, PartitionState};
 use crate::plan::Reason;
@@ -9,7 +12,7 @@ const CANCEL_PERCENT: u64 = 90;
 impl Balancer {
     /// Adds to the round each move that has a cause to be cancelled, unless that would endanger its partition.
     pub(super) fn cancel_moves(&self, context: &mut Context<'_>) {
-        // Only the balancer's own reassignments have a `reason`.
+        // Only the balancer's own reassignments have a `reason`. `own_move` describes such a reassignment as a `Move`.
         for partition in context.cluster.partitions.iter().filter(|partition| partition.reason.is_some()) {
             let cause = self.cause_to_cancel(context, partition).filter(|_| is_harmless_to_cancel(partition));
             context.round.cancels.extend(partition.own_move().zip(cause));
@@ -21,9 +24,12 @@ impl Balancer {
         if !context.settings.is_enabled {
             return Some("the balancer is off");
         }
+        // `report` is the broker's report of its disks, if that is current. `sum` treats its uncordoned disks as one.
         let is_full = |id| context.report(id).is_some_and(|report| report.disks.sum().used_percent() >= CANCEL_PERCENT);
-        // These are the new replicas, which the texts call the move's targets.
+        // `target` gives the replicas after the move. This loop visits the new ones among them, which the returned
+        // texts call the move's targets.
         for id in partition.target().filter(|id| partition.adding.contains(id)) {
+            // A replica is lost if it has been down or outside the ISR for too long.
             if self.is_lost(context, partition, id) {
                 return Some("its target is lost");
             } else if context.is_draining(id) {
@@ -37,9 +43,12 @@ impl Balancer {
         // A move is also pointless if the replicas that it removes can stay after all. `established` gives the replicas
         // from before the move.
         let mut leaving = partition.established().filter(|id| partition.removing.contains(id));
+        // `reason` is why the balancer has started the move: `Lost` to replace a lost replica, and `Drain` to empty a
+        // drained broker.
         match partition.reason? {
             Reason::Lost => {
-                // In a crash loop, an idle replica joins the ISR after each start, so that does not prove a recovery.
+                // A broker in a crash loop keeps restarting. An idle replica joins the ISR after each start, so that
+                // does not prove a recovery.
                 let may_stay = |id| !context.is_draining(id) && !self.absences.is_in_crash_loop(id);
                 let is_back = leaving.all(|id| partition.isr.contains(&id) && may_stay(id));
                 is_back.then_some("the lost replica is in the ISR again")
@@ -48,6 +57,7 @@ impl Balancer {
                 let may_stay = leaving.all(|id| !context.is_draining(id) && !self.is_lost(context, partition, id));
                 may_stay.then_some("the drain was cancelled")
             }
+            // A move for another reason, such as a full disk or an uneven load, has no further cause to be cancelled.
             _ => None,
         }
     }

@@ -1,8 +1,8 @@
 //! Finds the brokers that keep restarting.
 //!
-//! A broker's *series* of outages ends when it has run for a broker timeout. The series is a *crash loop* if it has three
-//! outages, and if the broker has been down or catching up for a broker timeout in all since the second one began. The
-//! first outage does not count toward that time, because it may be planned maintenance.
+//! A broker's *series* of outages ends when it has run for a broker timeout. The series is a *crash loop* if it has
+//! three outages, and if the broker has been down or catching up for a broker timeout in all since the second one
+//! began. The first outage does not count toward that time, because it may be planned maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

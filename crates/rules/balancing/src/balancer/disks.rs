@@ -1,4 +1,7 @@
 //! What the balancer remembers of each broker's disks, and the space that it lets the planner use.
+//!
+//! `RELIEVED_PERCENT`, `FULL_PERCENT` and `REPLACING_PERCENT` are 75, 80 and 85. Evictable segments are those that a
+//! broker removes when it needs their space, so they count as free.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +14,7 @@ use crate::space::{Disk, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT, sum_
 
 /// Limits how long a full disk waits for deletions that the balancer has not seen begin.
 const MAX_UNSEEN_DELETE_DELAY: Duration = Duration::from_secs(300);
-/// A broker begins to relieve a directory at 80 %, so one that has got this full needs help.
+/// A broker moves replicas to its other directories when one is 80 % full. At this level, that has not sufficed.
 const UNRELIEVED_DIRECTORY_PERCENT: u64 = 90;
 /// A broker is *tight* if it is over half full, and this many percentage points fuller than the cluster. Such a broker
 /// is the first to fill at its daily peak.
@@ -87,6 +90,7 @@ impl DiskHistory {
                 let reported_at = context.now.saturating_sub(report.age);
                 reported_at.saturating_sub(ended_at + context.settings.round_interval()) > report.delete_delay
             };
+            // `context.report` is `None` if the broker's last report is out of date, and that confirms nothing.
             context.brokers.contains_key(id) && !context.report(*id).is_some_and(is_after_deletion)
         });
 
@@ -102,12 +106,18 @@ impl DiskHistory {
         self.deleting.extend(brokers.map(|id| (id, None)));
     }
 
+    /// A full broker whose replicas are leaving it, or are about to be deleted.
+    pub(super) fn broker_being_relieved(&self) -> Option<NodeId> {
+        self.full.iter().copied().find(|id| self.deleting.contains_key(id))
+    }
+
     /// Sets the space that moves to this broker may use, and the bytes that must leave it.
     /// Replacements of lost and drained replicas may fill the disks to `REPLACING_PERCENT`. Moves that only even out
     /// the load stop at `RELIEVED_PERCENT`, and the space between the two is the reserve.
     pub(super) fn plan_space(&mut self, context: &mut Context<'_>, report: &DiskReport, planned: &mut plan::Broker) {
         let id = planned.id;
-        // This is the broker's disks as one. Cordoned ones count only if they make it fuller.
+        // This is the sum of the broker's disks. A cordoned disk takes no new replicas, so it counts only if it makes
+        // the sum fuller.
         let disk = report.disks.fullest_sum();
         self.judge(context, id, disk, report.delete_delay);
         // A single directory can be full although the broker as a whole is not.
@@ -115,28 +125,36 @@ impl DiskHistory {
             report_full_directory(context, id, report);
         }
 
+        // `free_up_to` returns the bytes that the uncordoned disks can take until each is this full.
         let usable = report.disks.free_up_to(REPLACING_PERCENT);
+        // `incoming_bytes` is what running copies have added since the report, or will add.
         planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
+        // A replica must fit on a single disk, so the disk with the most space limits its size.
         planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
 
         let swing = self.observe_swing(context, id, report);
-        // A peak that may never return must not keep this broker from relieving one that is about to fill.
+        // While any broker is critical, no swing is reserved: a peak that may never return must not keep this broker
+        // from taking that one's replicas.
         let is_any_critical = fullest_percent(context) >= REPLACING_PERCENT;
         // A broker that has been full also reserves the range of its daily use, so that it does not fill again.
         let reserved_swing = if swing.has_been_full && !is_any_critical { swing.bytes() } else { 0 };
+        // `spare` is the space for moves that only even out the load.
         let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(reserved_swing);
         planned.reserved_bytes = usable - spare;
+        // `peak_bytes` is further space for the broker's daily peak. Unlike the reserve, it is not strict: moves that
+        // even out the replica counts leave it free, and other moves do if they can.
         if is_tight(context, disk) {
             // A new controller does not know which brokers have been full, and must not refill them in its first night.
             // Until it has seen a whole window, it assumes that the peak needs all spare space.
             planned.peak_bytes = if swing.is_window_complete { swing.bytes() - reserved_swing } else { spare };
         }
-        // The part of the swing that is not reserved is still left free where the plan has a choice.
+        // A broker that has been full gets the unreserved part of its swing as `peak_bytes`, even if it is not tight.
         if swing.has_been_full {
             planned.peak_bytes = planned.peak_bytes.max(swing.bytes() - reserved_swing);
         }
 
-        // A full broker takes only the replacements of lost and drained replicas.
+        // A full broker takes only the replacements of lost and drained replicas, so all its space is reserved.
+        // `excess_bytes` is how much the planner must move off it.
         if self.full.contains(&id) {
             planned.reserved_bytes = usable;
             // Until its files are deleted and reported, the disk looks as full as before the last move. No further
@@ -173,6 +191,7 @@ impl DiskHistory {
         } else if !self.full.contains(&id) {
             let text =
                 format!("broker {id} is {} % full; replicas leave it in {}", disk.used_percent(), remaining(left));
+            // This reports why the moves off this broker have not started yet.
             context.wait_at([id], Reason::Disk, text);
         }
     }
@@ -203,9 +222,11 @@ fn report_deletion_wait(context: &mut Context<'_>, id: NodeId, disk: Disk, delet
 
     let percent = disk.used_percent();
     let text = format!("broker {id} is {percent} % full; its moved replicas are deleted within {}", remaining(left));
+    // A wait that is long and leaves the disk full is reported as blocking, which calls for an operator.
     if left > context.settings.broker_timeout && percent >= FULL_PERCENT {
         let remedy = "no more leave it until then, so lower the largest file.delete.delay.ms of the topics, or \
                       log.segment.delete.delay.ms";
+        // The empty list means that the wait concerns no particular partition.
         context.block_at([id], Reason::Disk, format!("{text}; {remedy}"), []);
     } else {
         context.wait_at([id], Reason::Disk, text);

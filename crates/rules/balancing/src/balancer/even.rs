@@ -1,4 +1,7 @@
 //! The phases that even out a cluster: disks, racks, counts and traffic.
+//!
+//! The balancer runs in rounds on the active controller. A move is the reassignment of one partition. A wait is a
+//! message that tells the operator why some moves do not start.
 
 use std::time::Duration;
 
@@ -12,9 +15,9 @@ use crate::plan::{self, Reason, disks, leaders, replicas, traffic};
 
 /// The traffic is uneven while a broker is this far above the mean.
 const UNEVEN_PERCENT: u64 = 15;
-/// Above this, swapping goes on when partitions may move again.
+/// While a broker is this far above the mean, the swapping phase waits for partitions to end their cooldown.
 const UNFINISHED_PERCENT: u64 = 10;
-/// A round's swaps must take this fraction of its traffic off some broker.
+/// A round's swaps are kept only if they reduce some broker's traffic by more than its traffic divided by this.
 const MIN_RELIEF_DIVISOR: u64 = 50;
 
 /// The progress of the phase that balances traffic.
@@ -52,25 +55,37 @@ fn full_disk_text(context: &Context<'_>, id: NodeId, obstacle: StaysFull) -> Str
 }
 
 impl Balancer {
-    /// Runs the phases in order, until one finds work. `Context::admit` starts or queues a phase's moves, and
-    /// `Context::is_idle` is true while this round has done neither.
+    /// Runs the phases in order, until one finds work. Only the phase for full disks also runs in a round that starts
+    /// or queues replacements. `brokers` and `partitions` describe the cluster as it will be after the running moves.
+    /// `Context::admit` starts or queues a phase's moves, and `Context::is_idle` is true while this round has done
+    /// neither.
     pub(super) fn even_out(
         &mut self,
         context: &mut Context<'_>,
         brokers: &[plan::Broker],
         partitions: &[plan::Partition],
     ) {
+        // An earlier phase moves replicas off lost and drained brokers.
         let no_leaving_brokers = &[];
+        // The layout is the planned assignment. Each planner function changes it, and labels its moves with `reason`.
         let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
         layout.reason = Reason::Disk;
         // The reserve is the disk space that only replacements of lost and drained replicas may use.
         layout.keeps_reserve = true;
+        // `relieve` plans moves off the brokers whose disks are nearly full, and returns those that stay full.
         for (id, obstacle) in disks::relieve(&mut layout) {
             let text = full_disk_text(context, id, obstacle);
-            // The wait concerns the whole broker, so it names no partitions.
+            // `block_at` reports a wait that needs an operator. It concerns the broker, and no partitions.
             context.block_at([id], Reason::Disk, text, []);
         }
-        context.admit(layout.moves());
+        let reliefs = layout.moves();
+        let has_reliefs = !reliefs.is_empty();
+        let started_before = context.round.starts.len();
+        context.admit(reliefs);
+        if has_reliefs && context.round.starts.len() == started_before {
+            context
+                .wait(Reason::Disk, "the moves off a full disk wait until their targets end other copies".to_owned());
+        }
         if !context.is_idle() {
             return;
         }
@@ -82,6 +97,8 @@ impl Balancer {
         }
 
         layout.reason = Reason::Racks;
+        // This spreads each partition's replicas over more racks, and returns each partition (`key`) for which it
+        // cannot, with the obstacle. One wait is reported for each kind of obstacle.
         let obstacles = replicas::spread_over_racks(&mut layout);
         context.wait_for_obstacles(
             obstacles.into_iter().map(|(obstacle, key)| Blocked::new(Reason::Racks, obstacle, key)),
@@ -93,8 +110,8 @@ impl Balancer {
             self.even_counts(context, &mut layout, replicas::even_out, Layout::count);
         }
 
-        // Leaders depend on where the replicas end up, and traffic on both. So they wait for the running moves, except
-        // for those without a leader, which may never end.
+        // Leaders depend on where the replicas end up, and traffic on both. So they wait for the balancer's own running
+        // moves, except for those without a leader, which may never end.
         let is_copying = context
             .cluster
             .partitions
@@ -121,6 +138,10 @@ impl Balancer {
     fn reason_to_postpone(&self, context: &Context<'_>) -> Option<String> {
         let cluster = context.cluster;
         let calm = context.settings.calm();
+        // The next moves off the full broker would otherwise find their targets busy with other copies.
+        if let Some(id) = self.disks.broker_being_relieved() {
+            return Some(format!("balancing waits until the full disk of broker {id} is relieved"));
+        }
         // `calm_since` is the time since which all replicas have been in sync.
         let Some(calm_since) = self.calm_since else {
             return Some("balancing waits until all replicas are in sync".to_owned());
@@ -132,6 +153,7 @@ impl Balancer {
             return Some("balancing waits for another client's reassignments".to_owned());
         }
         let mut active = cluster.brokers.iter().filter(|broker| broker.is_active);
+        // A broker is unfit if its disk hangs or is full, or if its metadata is stale.
         let unready = active.find(|broker| broker.is_unfit || context.report(broker.id).is_none())?;
         Some(format!("balancing waits until broker {} is fit and reports its load", unready.id))
     }
@@ -145,6 +167,7 @@ impl Balancer {
         even_out: fn(&mut Layout<'_>),
         count: fn(&Layout<'l>, usize) -> u64,
     ) {
+        // `available` has the indexes of the brokers that may give and receive replicas.
         let counts =
             |layout: &Layout<'l>| layout.available.iter().map(|&broker| count(layout, broker)).collect::<Vec<u64>>();
         let before = counts(layout);
@@ -156,6 +179,7 @@ impl Balancer {
         if self.is_evening_counts {
             context.admit(layout.moves());
         } else {
+            // The differences are tolerated, so the planned moves are taken back.
             layout.reset();
         }
     }
@@ -182,7 +206,8 @@ impl Balancer {
             context.admit(layout.moves());
 
             // Stopping just below the threshold would let any small change start it again.
-            // `moved_at` has the partitions in their cooldown, which may offer further swaps when it ends.
+            // `moved_at` has the partitions in their cooldown, the time after a move in which they stay in place.
+            // They may offer further swaps when it ends.
             let continues = !self.moved_at.is_empty() && traffic::busiest_above(layout, UNFINISHED_PERCENT).is_some();
             if context.is_idle() && !continues {
                 self.traffic = if busiest.is_some() { TrafficPhase::ExhaustedAt(now) } else { TrafficPhase::Even };
@@ -225,7 +250,8 @@ fn swap_if_worthwhile(layout: &mut Layout<'_>) {
     }
 }
 
-/// Reports the brokers that are at least two replicas short of the fullest, and have no space for more.
+/// Reports the brokers that have at least two replicas fewer than another broker, and no space for more.
+/// `spare_bytes` is a broker's free space above its reserve and its daily peak.
 fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
     let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
     for &broker in

@@ -1,6 +1,7 @@
 //! The balancer: it decides when replicas move by themselves. The active controller runs it in rounds.
 //!
-//! Each round plans from the state after the running moves, and starts only the first phase that has work:
+//! Each round plans from the state after the running moves, and starts only the first phase that has work. As an
+//! exception, the first three can start moves in the same round:
 //!
 //! | Phase | Starts when | Ends when | File |
 //! |---|---|---|---|
@@ -58,9 +59,9 @@ pub struct Round {
     pub queued: usize,
     /// The bytes that those moves will copy.
     pub queued_bytes: u64,
-    /// What keeps it from acting.
+    /// What keeps the balancer from acting. A wait is blocking if it is unlikely to end unless an operator acts.
     pub waits: Vec<Wait>,
-    /// A node has no balancer, so nothing starts.
+    /// A node of the cluster does not support the balancer, so no move starts.
     pub is_resting: bool,
     /// Each round of the last five minutes has had a blocking wait.
     pub is_blocked: bool,
@@ -71,6 +72,7 @@ pub struct Round {
 /// The balancer's timers.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
+    /// Since when each broker has been inactive or unregistered.
     down_since: BTreeMap<NodeId, Duration>,
     absences: Absences,
     /// The first round since the balancer was turned on, or since this controller became active.
@@ -83,13 +85,14 @@ pub struct Balancer {
     targets: BTreeMap<TopicPartition, Vec<NodeId>>,
     /// When another client was last seen moving a partition.
     others_moved_at: Option<Duration>,
-    /// When each partition was last seen moving.
+    /// When each partition was last seen moving. It stays here for the cooldown, in which it does not move for traffic.
     moved_at: BTreeMap<TopicPartition, Duration>,
     /// The moves whose leaders may still need an election.
     unelected: BTreeSet<TopicPartition>,
     disks: DiskHistory,
     /// Since when each round has had a blocking wait.
     blocked_since: Option<Duration>,
+    /// The replica or leader counts have been far apart, and are balanced until they are even.
     is_evening_counts: bool,
     traffic: even::TrafficPhase,
 }
@@ -137,9 +140,11 @@ impl Balancer {
         // This comes before the check of `is_enabled`, because a balancer that is off cancels its moves.
         self.cancel_moves(&mut context);
         for (cancelled, _) in &context.round.cancels {
-            // A cancellation deletes the new replicas, whose files stay on the disks for a while.
+            // A cancellation deletes the new replicas, whose files stay on the disks for a while. Until then, no
+            // further replica leaves those brokers for lack of space, or too many would.
             self.disks.note_deletions(cancelled.added());
         }
+        // This changes no move. It adds those that cannot end to the round's `waits`, which are shown to the operator.
         context.wait_for_stalled_moves(&self.absences);
 
         if !settings.is_enabled {
@@ -149,22 +154,34 @@ impl Balancer {
 
         self.working_since.get_or_insert(now);
         if let Some(id) = self.foreign_node(&context) {
-            // `Reason::Requested` marks a wait that belongs to no particular phase.
+            // `block` adds a blocking wait with this text. `Reason::Requested` says that it belongs to no particular
+            // phase.
             context.block(Reason::Requested, foreign_node_text(id));
             context.round.is_resting = true;
             return context.round;
         }
 
         self.elect_leaders(&mut context);
-        let brokers = self.planned_brokers(&mut context);
+        // These are the planner's input. The partitions are as they will be when the running reassignments are
+        // complete. `planned_brokers` also adds a wait for a broker that cannot receive replicas.
+        let mut brokers = self.planned_brokers(&mut context);
         let mut partitions = self.planned_partitions(&context);
         context.round.figures = figures::measure(&context, &brokers, &partitions);
 
+        // This runs the phases for lost replicas and drains. `even_out` runs the other four.
         self.replace_replicas(&mut context, &brokers, &partitions);
-        // The plan counts a running move as finished, which is wrong for one that this round cancels.
-        if context.is_idle() && context.round.cancels.is_empty() {
-            // Pinning marks the partitions that the remaining phases must leave in place. It does not apply to
-            // replacements.
+        // Replacements can take hours, so they do not hold up the relief of a full disk. But the plan counts a running
+        // move as finished, which is wrong for one that this round cancels.
+        if context.round.cancels.is_empty() {
+            // The planner's input lacks the replacements that this round has started, so their space is deducted here.
+            for broker in &mut brokers {
+                let started_bytes = context.started_bytes.get(&broker.id).copied().unwrap_or(0);
+                broker.free_bytes = broker.free_bytes.saturating_sub(started_bytes);
+                broker.is_busy = context.copies.get(&broker.id).is_some_and(|copies| *copies >= MAX_COPIES);
+            }
+            // The remaining phases leave a pinned partition in place: one whose topic has `vltava.balancer.pinned`,
+            // that is already moving, or whose move might not complete. Replacements ignore that, so pinning follows
+            // them.
             self.pin(&context, &mut partitions);
             self.even_out(&mut context, &brokers, &partitions);
         }
@@ -187,6 +204,7 @@ impl Balancer {
         self.disks.observe(context);
 
         // A partition that has lost all its replicas waits for the operator, which must not hold up the others.
+        // `established` gives the replicas apart from those that a reassignment is adding.
         let is_gone = |partition: &PartitionState| {
             partition.leader.is_none()
                 && partition
@@ -208,8 +226,10 @@ impl Balancer {
     fn observe_other_clients(&mut self, context: &Context<'_>) {
         let partitions = &context.cluster.partitions;
         let is_moved_by_others = |partition: &PartitionState| {
+            // `target` gives the replicas as they will be after the running reassignment, if any.
             let has_changed =
                 self.targets.get(&partition.key).is_some_and(|before| !partition.target().eq(before.iter().copied()));
+            // Only the balancer's own reassignments have a `reason`.
             (partition.is_reassigning() && partition.reason.is_none())
                 // `unelected` has the balancer's own recent moves, which explain a change.
                 || (has_changed && !self.unelected.contains(&partition.key))
@@ -235,7 +255,8 @@ impl Balancer {
             || self.absences.is_lost(context, partition, id)
     }
 
-    /// A node that would not throttle the balancer's moves, or not look after them. A lost broker does neither harm.
+    /// A node that runs Apache Kafka or an earlier version. Such a broker would not throttle the balancer's moves, and
+    /// such a controller would not supervise them. A broker that has been down for the broker timeout is ignored.
     fn foreign_node(&self, context: &Context<'_>) -> Option<NodeId> {
         let is_lost = |id: NodeId| self.down_since.get(&id).is_some_and(|since| context.has_timed_out(*since));
         let broker = context.cluster.brokers.iter().find(|broker| broker.is_foreign && !is_lost(broker.id));
@@ -247,8 +268,8 @@ impl Balancer {
         let unelected = std::mem::take(&mut self.unelected);
         for partition in context.cluster.partitions.iter().filter(|partition| unelected.contains(&partition.key)) {
             let preferred = partition.replicas.first().copied();
-            // The controller rejects an election if the partition has changed, so each round asks until it has happened.
-            // The attempts end with the cooldown, when the partition leaves `moved_at`.
+            // The controller rejects an election if the partition has changed, so each round requests it until it has
+            // happened. The attempts end with the cooldown, when the partition leaves `moved_at`.
             let is_due = partition.leader != preferred && self.moved_at.contains_key(&partition.key);
             if partition.is_reassigning() || is_due {
                 self.unelected.insert(partition.key.clone());
@@ -272,6 +293,7 @@ impl<'a> Context<'a> {
                 *copies.entry(*id).or_default() += 1;
             }
         }
+        // `own_move` gives the partition's running reassignment, if the balancer has started it.
         let running = cluster.partitions.iter().filter_map(PartitionState::own_move).collect();
         let brokers = cluster.brokers.iter().map(|broker| (broker.id, broker)).collect();
         Context {
@@ -341,9 +363,11 @@ impl<'a> Context<'a> {
         let Some(report) = self.report(id).filter(|_| copies > 0) else { return false };
 
         // A broker puts each new copy on its emptiest disk, and does not know how large the running ones will get. So
-        // they must fit that disk together. With one disk, the plan has checked that.
+        // they must fit that disk together. With one disk, the plan has checked that. `most_free_up_to` is the space on
+        // the emptiest disk until it is `REPLACING_PERCENT` full, and `free_up_to` is the sum over all disks.
         let on_one_disk = report.disks.most_free_up_to(REPLACING_PERCENT);
         let has_several_disks = on_one_disk < report.disks.free_up_to(REPLACING_PERCENT);
+        // `incoming_bytes` covers the copies of earlier rounds.
         let incoming = report.incoming_bytes.saturating_add(self.started_bytes.get(&id).copied().unwrap_or(0));
         has_several_disks && incoming.saturating_add(bytes) > on_one_disk
     }

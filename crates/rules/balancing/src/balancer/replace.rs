@@ -1,4 +1,9 @@
 //! Replacing lost replicas, and those on brokers that are drained.
+//!
+//! The *balancer* runs in rounds on the active controller, and starts reassignments, called *moves*, by itself. A
+//! replica is *lost* once its broker has been down, or it has been outside the ISR, for too long. An operator *drains*
+//! a broker to have all its replicas moved away. A `Layout` is a working copy of the assignments, in which moves are
+//! planned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +19,7 @@ use crate::plan::{self, Obstacle, Reason};
 
 impl Balancer {
     /// Starts the moves that replace lost and drained replicas, and reports the partitions for which that is not
-    /// possible. `partitions` is in the order of the cluster's partitions.
+    /// possible. `brokers` and `partitions` are the cluster in the planner's form, the latter in the cluster's order.
     pub(super) fn replace_replicas(
         &mut self,
         context: &mut Context<'_>,
@@ -23,14 +28,16 @@ impl Balancer {
     ) {
         let states = &context.cluster.partitions;
         let may_heal = self.may_heal(context);
-        // During a large outage no replica counts as lost, but drains continue.
+        // During a large outage no replica counts as lost, but drains continue. A partition's `target` is the replicas
+        // that it has once any reassignment is complete.
         let is_lost = |state: &PartitionState, id: NodeId| may_heal && self.is_lost(context, state, id);
         let is_leaving = |state: &PartitionState, id: NodeId| is_lost(state, id) || context.is_draining(id);
         if !states.iter().any(|state| state.target().any(|id| is_leaving(state, id))) {
             return;
         }
 
-        // The partitions with the smallest ISR are the most endangered, so their moves start first.
+        // Each entry of `brokers` says whether that broker may take replicas, so the layout needs no list of leaving
+        // ones.
         let no_leaving_brokers = &[];
         let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
         let mut due = Vec::new();
@@ -42,7 +49,8 @@ impl Balancer {
                 due.push((reason, state, partition));
             }
         }
-        // `Reason::Lost` sorts before `Reason::Drain`.
+        // `Reason::Lost` sorts before `Reason::Drain`. Within each, the partitions with the smallest ISR are the most
+        // endangered, so their moves start first.
         due.shared_sort_by_key(|(reason, state, _)| (*reason, state.isr.len()));
 
         // A partition whose move this round cancels is planned again in a later round.
@@ -53,7 +61,7 @@ impl Balancer {
         let mut of_others: BTreeMap<Reason, (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for (reason, state, partition) in due.into_iter().filter(|(_, state, _)| !cancelled.contains(&state.key)) {
             let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
-            // A reassignment without a `reason` is another client's, which the balancer never changes.
+            // Only the balancer's own moves have a `state.reason`. It never changes another client's reassignment.
             if state.is_reassigning() && state.reason.is_none() {
                 let (brokers, keys) = of_others.entry(reason).or_default();
                 brokers.extend(leaving);
@@ -61,17 +69,23 @@ impl Balancer {
                 continue;
             }
 
+            // The layout records this reason in the moves that it makes next.
             layout.reason = reason;
             if let Err((obstacle, stranded)) = replace(context, &mut layout, partition, state, leaving.clone()) {
+                // The report says whether the partition rejects writes. As in Kafka, `min.insync.replicas` is capped at
+                // the number of replicas, without those that are being added.
                 let min_isr = state.min_isr.min(state.established().count());
                 let rejects_writes = state.leader.is_some() && state.isr.len() < min_isr;
                 let key = Some(state.key.clone());
                 obstacles.push(Blocked { reason, obstacle, key, leaving, stranded, rejects_writes });
             }
-            // After an obstacle, the move may still replace some of the replicas.
+            // `move_of` returns the planned change, if any. After an obstacle, it may still replace some replicas.
             moves.extend(layout.move_of(partition));
         }
 
+        // `admit` starts the moves in this order. One whose targets are busy with other copies is left to a later
+        // round. The other calls report why partitions cannot move: a `wait` ends by itself, and a `block` needs an
+        // operator.
         context.admit(moves);
         context.wait_for_obstacles(obstacles);
         for (reason, (leaving, keys)) in of_others {
@@ -81,10 +95,13 @@ impl Balancer {
     }
 
     /// Whether lost replicas may be replaced in this round. It also reports the brokers that will soon count as lost.
-    /// With many brokers down, the cause is likely to be the network or a zone, and copying would overload the rest.
+    /// If over a third of the brokers are down, the cause is likely to be the network or a zone, and copying would
+    /// overload the rest.
     fn may_heal(&mut self, context: &mut Context<'_>) -> bool {
         let partitions = &context.cluster.partitions;
         self.wait_for_catching_up(context);
+        // `first_losses` gives, for each broker, the time when its first replica that is absent for this cause counts
+        // as lost.
         let failed_directories = self.absences.first_losses(context, Cause::FailedDirectory);
         if self.down_since.is_empty() && failed_directories.is_empty() {
             return true;
@@ -149,8 +166,8 @@ impl Balancer {
         }
     }
 
-    /// Reports the time until a broker's replicas count as lost, unless they are being replaced anyway. `state` is the
-    /// middle of that sentence.
+    /// Reports the time until a broker's replicas count as lost, unless they are being replaced anyway, as those of a
+    /// broker that is drained or keeps restarting are. `state` is the middle of that sentence.
     fn wait_for_loss(&self, context: &mut Context<'_>, id: NodeId, lost_at: Duration, state: &str) {
         let left = lost_at.saturating_sub(context.now);
         if !left.is_zero() && !context.is_draining(id) && !self.absences.is_in_crash_loop(id) {
@@ -171,22 +188,26 @@ fn replace(
     if state.leader.is_none() {
         return Err((Obstacle::NoLeader, None));
     }
-    // A move completes only when all its targets are in the ISR, so every replica that stays must be online.
+    // A move may not complete while a replica that stays is offline.
     if let Some(id) = state.target().find(|id| !leaving.contains(id) && !context.is_online(state, *id)) {
         return Err((Obstacle::KeepsLostReplica(id), None));
     }
     // The offline replicas are replaced first.
     leaving.shared_sort_by_key(|id| context.is_online(state, *id));
 
+    // A broker that has the partition already is no target, or a lost replica could be chosen in place of another. The
+    // exception is a replica in the ISR that a running move was going to remove. It can stay, which copies nothing.
+    let may_stay = |id: &NodeId| state.leaving_in_isr().any(|leaving| leaving == *id);
+    let unsuitable: Vec<NodeId> = state.replicas.iter().copied().filter(|id| !may_stay(id)).collect();
+
     let before = layout.replicas[partition].clone();
     for id in leaving {
         let Some(&from) = before.iter().find(|&&broker| layout.brokers[broker].id == id) else { continue };
-        // A replica that is leaving must not be chosen in place of another.
-        match replacement(layout, partition, from, &state.replicas) {
+        match replacement(layout, partition, from, &unsuitable) {
             Ok(to) => layout.relocate(partition, from, to),
             // The offline replicas have their replacements by now, so the move is useful although this replica stays.
             Err(obstacle) if context.is_online(state, id) => return Err((obstacle, Some(id))),
-            // The move would keep an offline replica and never complete, so all its changes are taken back.
+            // The move would keep an offline replica and might never complete, so all its changes are taken back.
             Err(obstacle) => {
                 layout.assign(partition, before);
                 return Err((obstacle, Some(id)));

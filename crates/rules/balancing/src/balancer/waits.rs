@@ -14,15 +14,15 @@ const MAX_NAMED_PARTITIONS: usize = 100;
 /// Something that keeps the balancer from acting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// What it would move replicas for.
+    /// The purpose of the moves that are held up.
     pub reason: Reason,
     /// The brokers that it would move them from; empty if it can concern any.
     pub brokers: Vec<NodeId>,
-    /// Why it does not. It names no topic, so it needs no permission on one.
+    /// The explanation for the operator. It names no topic, so reading it needs no permission on one.
     pub text: String,
     /// Whether it is unlikely to end unless an operator acts. The other waits end when a timer does.
     pub is_blocking: bool,
-    /// The first of the partitions that it holds up.
+    /// The partitions that it holds up, at most `MAX_NAMED_PARTITIONS`.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -30,6 +30,7 @@ pub struct Wait {
 pub(super) struct Blocked {
     pub(super) reason: Reason,
     pub(super) obstacle: Obstacle,
+    /// `None` if the obstacle concerns a broker and no particular partition.
     pub(super) key: Option<TopicPartition>,
     /// The brokers that it should leave, if they are known.
     pub(super) leaving: Vec<NodeId>,
@@ -51,8 +52,8 @@ enum Stall {
     NoLeader,
     TargetDown(NodeId),
     NoProgress(NodeId),
-    /// A replica that stays is offline, and the controller ends a move only when all targets are in the ISR.
-    KeptReplicaDown(NodeId),
+    /// The copy is complete, but the ISR is too small to end the move without this replica, which stays.
+    KeptReplicaAbsent(NodeId),
     NotCancelled,
 }
 
@@ -73,7 +74,7 @@ impl Context<'_> {
         self.block_at([], reason, text, []);
     }
 
-    /// The same for the moves of these partitions off these brokers.
+    /// Reports a wait that needs an operator, and holds up the moves of these partitions off these brokers.
     pub(super) fn block_at(
         &mut self,
         brokers: impl IntoIterator<Item = NodeId>,
@@ -87,13 +88,18 @@ impl Context<'_> {
         self.round.waits.push(Wait { reason, brokers, text, is_blocking: true, partitions });
     }
 
-    /// One wait for each reason and each cause that keeps running moves from ending.
+    /// Reports the balancer's running moves that cannot end, with one wait for each pair of `Reason` and `Stall`.
+    /// `absences` knows which copies have stopped making progress.
     pub(super) fn wait_for_stalled_moves(&mut self, absences: &Absences) {
+        // A move that this round cancels needs no report.
         let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(moving, _)| &moving.key).collect();
         // For each group of stalled moves: the brokers that they leave, and their partitions.
         let mut stalled: BTreeMap<(Reason, Stall), (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for partition in &self.cluster.partitions {
+            // `own_move` is the partition's running reassignment, if the balancer has started it.
             let Some(moving) = partition.own_move().filter(|moving| !cancelled.contains(&moving.key)) else { continue };
+            // `added` are the brokers that get a new replica, and `target` is the whole replica set after the move. A
+            // broker is active if it is unfenced and not shutting down.
             let stall = if partition.leader.is_none() {
                 Stall::NoLeader
             } else if !self.settings.is_enabled {
@@ -103,8 +109,10 @@ impl Context<'_> {
                 Stall::TargetDown(id)
             } else if let Some(id) = moving.added().find(|id| absences.is_copy_stalled(&moving.key, *id)) {
                 Stall::NoProgress(id)
-            } else if let Some(id) = partition.target().find(|id| !self.is_active(*id)) {
-                Stall::KeptReplicaDown(id)
+            } else if let Some(id) = partition.target().find(|id| !partition.isr.contains(id))
+                && moving.added().all(|id| partition.isr.contains(&id))
+            {
+                Stall::KeptReplicaAbsent(id)
             } else {
                 continue;
             };
@@ -127,13 +135,13 @@ impl Context<'_> {
                      vltava.balancer.bytes.per.second is not tiny, or give them other targets with \
                      `vltava cluster drain {id}`"
                 ),
-                Stall::KeptReplicaDown(id) => {
-                    format!("moves cannot end until broker {id}, which keeps its replicas, returns or counts as lost")
-                }
+                Stall::KeptReplicaAbsent(id) => format!(
+                    "moves cannot end until broker {id}, which keeps its replicas, joins their ISR or counts as lost"
+                ),
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
-            // These two need an operator. The others end by themselves, when a broker returns or times out, or the copy
-            // ends.
+            // These two need an operator. The others end by themselves, when a broker returns, catches up or times out,
+            // or the copy ends.
             if matches!(stall, Stall::NoLeader | Stall::NoProgress(_)) {
                 self.block_at(leaving, reason, text, keys);
             } else {
@@ -163,7 +171,10 @@ impl Context<'_> {
                 Obstacle::KeepsCordonedReplica(id) => format!("broker {id} is cordoned"),
                 Obstacle::MissingRack(id) => format!("broker {id} has no broker.rack"),
                 Obstacle::NoLeader => "there is no leader to copy from".to_owned(),
-                Obstacle::TooFewBrokers => "no other broker can take a replica; add one".to_owned(),
+                Obstacle::TooFewBrokers => match self.stopped_target(&leaving) {
+                    Some(id) => format!("no other running broker can take a replica; start broker {id}, or add one"),
+                    None => "no other broker can take a replica; add one".to_owned(),
+                },
                 Obstacle::TooFewRacks => {
                     format!("a move would leave fewer racks; {}", self.rack_remedy(&all, &leaving))
                 }
@@ -178,6 +189,12 @@ impl Context<'_> {
             }
             self.block_at(leaving, reason, text, all.into_iter().filter_map(|blocked| blocked.key));
         }
+    }
+
+    /// A broker that is down, and that could otherwise take the replicas of the `leaving` ones.
+    fn stopped_target(&self, leaving: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let stopped = self.cluster.brokers.iter().filter(|broker| !broker.is_active && !broker.is_cordoned);
+        stopped.map(|broker| broker.id).find(|id| !leaving.contains(id) && !self.is_draining(*id))
     }
 
     /// Advises where to add brokers so that the partitions keep their number of racks. If the `leaving` brokers are

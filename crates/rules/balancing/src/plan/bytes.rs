@@ -1,4 +1,8 @@
-//! Evening out bytes by swapping a large replica for a small one, which keeps the replica counts.
+//! Evening out bytes by swapping a large replica for a small one, which keeps the replica counts. A broker that has
+//! more replicas than the other may also give one away without a swap.
+//!
+//! Brokers and partitions are indexes into the `Layout`, the planned placement. Its `available` brokers are those that
+//! may give and receive replicas.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +45,7 @@ struct Bytes<'a, 'b> {
 type BySize = BTreeSet<(u64, usize)>;
 
 impl Bytes<'_, '_> {
-    /// The replicas of `from` that the racks and pins allow to move to `to`.
+    /// The replicas of `from` that are not pinned in place, and that the racks allow to move to `to`.
     fn movable(&self, from: usize, to: usize) -> BySize {
         let layout = &*self.layout;
         let movable = layout.brokers[from].partitions.iter().filter(|&&partition| layout.may_move(partition, from, to));
@@ -73,13 +77,14 @@ impl Balance for Bytes<'_, '_> {
         self.layout.brokers[broker].bytes
     }
 
-    /// Makes all swaps between the two brokers in one pass, so their replicas are sorted only once.
+    /// Makes all swaps between the two brokers in one pass, so their replicas are sorted only once. `from` is the
+    /// heavier one. Returns whether any replica moved.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let outgoing = self.movable(from, to);
         let mut incoming = self.movable(to, from);
         let mut remaining = self.amount(from, to);
         let mut has_moved = false;
-        // Each step moves the largest replica that is left, and takes a smaller one in return.
+        // Each step moves the largest replica that is left, and takes the smallest suitable one in return.
         for &(size, given_partition) in outgoing.iter().rev() {
             // The rest is too small to matter, compared with the difference that is tolerated anyway.
             if remaining <= self.tolerance / 8 {
@@ -87,9 +92,11 @@ impl Balance for Bytes<'_, '_> {
             }
 
             let gap = self.load(from) - self.load(to);
-            // With a smaller replica in return, the transfer would overshoot by more than now remains.
+            // This is the minimum size of the replica in return. It keeps the net transfer below twice `remaining`,
+            // where the overshoot would be as large as what remains now.
             let smallest = (size + 1).saturating_sub(2 * remaining);
-            // No replica is returned if the move alone does not overshoot, and `from` has more replicas than `to`.
+            // If that minimum is zero, no replica need come back, provided that the counts do not become more uneven.
+            // `fits` checks the receiving broker's disk space.
             let returned = match smallest == 0 && self.layout.count(from) > self.layout.count(to) {
                 true => None,
                 false => match incoming.range((smallest, 0)..).next() {

@@ -15,6 +15,7 @@ pub fn change_factor(
     factor: NonZeroUsize,
 ) -> Result<Vec<Move>, Obstacles> {
     let no_leaving_brokers = &[];
+    // This fails if only some of the brokers that may receive replicas have a rack.
     reject(missing_racks(brokers, no_leaving_brokers))?;
     let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
     // The layout has its own order of partitions, and `origins` restores that of the input.
@@ -33,6 +34,8 @@ pub fn change_factor(
 }
 
 /// Adds or removes replicas one at a time, until the partition has `factor` of them.
+/// `layout` is the planned placement, in which partitions and brokers are indexes. `assign` replaces a partition's
+/// planned replicas. It fails for a partition without a leader, from which new replicas would copy.
 fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<(), Obstacle> {
     if layout.replicas[partition].len() != factor && !layout.partitions[partition].has_leader {
         return Err(Obstacle::NoLeader);
@@ -41,8 +44,9 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
     while layout.replicas[partition].len() < factor {
         let candidates: Vec<usize> =
             layout.available.iter().copied().filter(|&to| !layout.holds(to, partition)).collect();
-        // `emptiest` prefers the rack with the fewest replicas of this partition, and returns `None` without a
-        // candidate.
+        // `in_rack_of` counts the partition's replicas in a broker's rack. `emptiest` prefers the lowest count, and
+        // then the least loaded broker. It returns `None` without a candidate, and an error if none has enough disk
+        // space.
         let to = emptiest(layout, partition, &candidates, |to| layout.in_rack_of(to, partition));
         let to = to.unwrap_or(Err(Obstacle::TooFewBrokers))?;
         layout.assign(partition, layout.replicas[partition].iter().copied().chain([to]).collect());

@@ -17,10 +17,17 @@ pub(crate) struct Load {
     /// `None` for a broker without a rack.
     pub(super) rack: Option<usize>,
     pub(super) is_available: bool,
+    /// A further copy to it would wait for the running ones.
+    pub(super) is_busy: bool,
+    /// The disk space that new replicas may use.
     pub(super) free_bytes: u64,
+    /// The part of that space that is on one disk.
     pub(super) disk_bytes: u64,
+    /// The part of the free space that no move may use only to even out the load.
     pub(super) reserved_bytes: u64,
+    /// A further part, which the broker's daily peak may need.
     peak_bytes: u64,
+    /// The bytes that it must lose because its disks are nearly full.
     pub(super) excess_bytes: u64,
     pub(super) bytes: u64,
     /// Bytes in and out per second, with replication.
@@ -43,14 +50,15 @@ pub(crate) struct Layout<'a> {
     pub(crate) partitions: Vec<&'a Partition>,
     /// Each partition's index in the planner's input.
     pub(crate) origins: Vec<usize>,
+    /// Each partition's topic.
     topics: Vec<usize>,
     pub(crate) brokers: Vec<Load>,
     /// The brokers of each partition, the preferred leader first.
     pub(crate) replicas: Vec<Vec<usize>>,
     /// One broker of each rack.
     racks: Vec<usize>,
-    /// Whether a partition has equally many replicas in each rack, so that none may change its rack. Searches between
-    /// two racks ask this of many partitions, and it fits into the CPU's cache, which `replicas` does not.
+    /// Whether a partition has equally many replicas in each rack, so that none may change its rack. Searches test this
+    /// for many partitions, and unlike `replicas`, this vector fits into the CPU's cache.
     fills_racks: Vec<bool>,
     /// The brokers that may give and receive replicas.
     pub(crate) available: Vec<usize>,
@@ -65,7 +73,7 @@ pub(crate) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// The brokers in `leaving` receive nothing.
+    /// Builds the layout of the present assignment, with each broker's sums. The brokers in `leaving` receive nothing.
     pub(crate) fn new(brokers: &[Broker], partitions: &'a [Partition], leaving: &[NodeId]) -> Layout<'a> {
         let known: BTreeMap<NodeId, &Broker> = brokers.iter().map(|broker| (broker.id, broker)).collect();
         // A broker that only a partition names is included too. It is not available, and has no rack or space.
@@ -80,28 +88,35 @@ impl<'a> Layout<'a> {
             let rack = broker.rack.as_ref();
             Load {
                 id,
-                // A rack is identified by the index of its first broker, and a topic by that of its first partition.
+                // A rack is identified by the position of its first broker in the input.
                 rack: rack.and_then(|rack| brokers.iter().position(|broker| broker.rack.as_ref() == Some(rack))),
                 is_available: broker.state == State::Available && !leaving.contains(&id),
+                is_busy: broker.is_busy,
                 free_bytes: broker.free_bytes,
                 disk_bytes: broker.disk_bytes,
                 reserved_bytes: broker.reserved_bytes,
                 peak_bytes: broker.peak_bytes,
                 excess_bytes: broker.excess_bytes,
+                traffic: broker.rack_reads,
                 ..Load::default()
             }
         };
         let brokers: Vec<Load> = ids.iter().map(load).collect();
+        // Collecting by rack keeps one broker of each. The brokers without a rack count as one rack.
         let racks: BTreeMap<Option<usize>, usize> = brokers.iter().map(|broker| broker.rack).zip(0..).collect();
 
-        // Sorting by this hash is a shuffle that gives the same result each time.
+        // Sorting by this hash is a shuffle that gives the same result each time. `shared_sort_by_key` is `sort_by_key`
+        // with less generated code.
         let mut origins: Vec<usize> = (0..partitions.len()).collect();
         origins.shared_sort_by_key(|&index| (index as u64).wrapping_mul(SCATTER));
         let partitions: Vec<&Partition> = origins.iter().map(|&index| &partitions[index]).collect();
+        // A topic is identified by the index of its first partition after the shuffle.
         let mut names: HashMap<&str, usize> = HashMap::new();
         let topics =
             partitions.iter().zip(0..).map(|(partition, first)| *names.entry(&partition.key.topic).or_insert(first));
 
+        // `reason` and `keeps_reserve` are only initial values, which the planner's phases change. `account` below
+        // computes `fills_racks`.
         let mut layout = Layout {
             topics: topics.collect(),
             replicas: partitions
@@ -179,7 +194,6 @@ impl<'a> Layout<'a> {
         self.changed.clear();
     }
 
-    /// Moves a replica.
     pub(crate) fn relocate(&mut self, partition: usize, from: usize, to: usize) {
         debug_assert!(self.holds(from, partition) && !self.holds(to, partition));
         let replicas = self.replicas[partition].iter().map(|&broker| if broker == from { to } else { broker });
@@ -219,7 +233,12 @@ impl<'a> Layout<'a> {
 
     /// Whether the broker has the partition on disk now, before any move.
     pub(super) fn held(&self, broker: usize, partition: usize) -> bool {
-        self.partitions[partition].replicas.contains(&self.brokers[broker].id)
+        self.partitions[partition].replicas.contains(&self.brokers[broker].id) || self.may_stay(broker, partition)
+    }
+
+    /// Whether a running move removes this broker's replica, which could stay instead.
+    pub(super) fn may_stay(&self, broker: usize, partition: usize) -> bool {
+        self.partitions[partition].may_stay.contains(&self.brokers[broker].id)
     }
 
     /// The number of the partition's replicas in this broker's rack.
@@ -243,7 +262,8 @@ impl<'a> Layout<'a> {
         let load = &self.brokers[broker];
         let usable = match (self.keeps_reserve, self.reason) {
             (false, _) => load.free_bytes,
-            // These moves are more important than even counts, so they may use the space kept for the daily peak.
+            // A move off a nearly full disk (`Disk`) or into a further rack (`Racks`) is more important than even
+            // counts, so it may use the space kept for the daily peak.
             (true, Reason::Disk | Reason::Racks) => load.free_bytes.saturating_sub(load.reserved_bytes),
             (true, _) => self.spare_bytes(broker),
         };
@@ -254,7 +274,7 @@ impl<'a> Layout<'a> {
         self.size(partition) < free_capacity || (may_keep && self.held(broker, partition))
     }
 
-    /// Whether the replica would also leave the broker's reserve free.
+    /// Whether the replica would leave the broker's reserve and its daily peak free, or is on its disk already.
     pub(super) fn fits_above_reserve(&self, partition: usize, broker: usize) -> bool {
         self.size(partition) < self.spare_bytes(broker) || self.held(broker, partition)
     }

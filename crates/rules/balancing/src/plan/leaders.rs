@@ -14,7 +14,7 @@ const CANDIDATES: usize = 16;
 /// The partitions whose leader may change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// All that are not pinned.
+    /// All, except the pinned ones (`vltava.balancer.pinned`) that the plan has not changed.
     All,
     /// Those that the plan changes anyway.
     Changed,
@@ -28,6 +28,8 @@ struct Candidate {
 }
 
 struct Leaders<'a, 'b> {
+    /// The assignment that is being planned. Brokers and partitions are indices into it, and a partition's first
+    /// replica is its preferred leader.
     layout: &'a mut Layout<'b>,
     /// By leader and follower, the partitions that the follower could lead instead. No set is empty.
     handovers: Vec<BTreeMap<usize, BTreeSet<Candidate>>>,
@@ -45,6 +47,7 @@ pub(crate) fn even_out(layout: &mut Layout<'_>, scope: Scope) {
         }
     }
     let tolerance = 1;
+    // `level` calls `Balance::shift` for pairs of brokers whose numbers differ by more than the tolerance.
     level(&mut leaders, &brokers, tolerance);
 }
 
@@ -57,11 +60,14 @@ impl Leaders<'_, '_> {
         }
     }
 
-    /// Passes one leadership from `from` to `to`, preferring the topic in which `from` leads the most more than `to`.
+    /// Makes the broker `to` the preferred leader of one partition in place of `from`, if it follows any of them.
+    /// To spread each topic's leaders too, it prefers the topic in which `from` leads the most relative to `to`.
     fn hand_over(&mut self, from: usize, to: usize) {
         let layout = &*self.layout;
         // `in_topic_of` gives a broker's numbers of replicas and of leaders in the partition's topic.
         let surplus = |partition: usize| layout.in_topic_of(from, partition)[1] - layout.in_topic_of(to, partition)[1];
+        // Only the first candidates are compared, which bounds the cost. Among equal ones, the first wins, so a
+        // partition that the plan changes anyway is preferred.
         let candidates = self.handovers[from].get(&to).into_iter().flatten().take(CANDIDATES);
         let Some(&candidate) = candidates.min_by_key(|offered| Reverse(surplus(offered.partition))) else { return };
 
@@ -74,6 +80,7 @@ impl Leaders<'_, '_> {
                 self.handovers[from].remove(follower);
             }
         }
+        // `promote` moves `to` to the front of the partition's replicas, and updates the brokers' counts.
         self.layout.promote(candidate.partition, to);
         self.offer(Candidate { is_unchanged: false, ..candidate });
     }

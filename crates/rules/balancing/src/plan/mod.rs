@@ -66,6 +66,10 @@ pub struct Broker {
     pub peak_bytes: u64,
     /// The bytes that it must lose because its disks are nearly full.
     pub excess_bytes: u64,
+    /// It copies as many replicas as it may at once, so a further move to it would wait.
+    pub is_busy: bool,
+    /// The bytes per second that consumers fetch from it because of its rack, which no change of leaders moves.
+    pub rack_reads: u64,
 }
 
 /// The traffic of a partition, in bytes per second.
@@ -73,7 +77,7 @@ pub struct Broker {
 pub struct Traffic {
     /// What producers write.
     pub written: u64,
-    /// What consumers fetch.
+    /// What consumers fetch from the leader.
     pub served: u64,
 }
 
@@ -101,17 +105,28 @@ pub struct Partition {
     pub has_leader: bool,
     /// Zero if it is unknown.
     pub traffic: Traffic,
-    /// Only a drain moves it.
+    /// The phases of a rebalance leave it in place. A drain or the replacement of a lost replica still moves it.
     pub is_pinned: bool,
     /// It does not move to even out traffic.
     pub is_pinned_for_traffic: bool,
+    /// The brokers whose replicas a running move removes, and which could keep them without a copy.
+    pub may_stay: Vec<NodeId>,
 }
 
 impl Partition {
     /// A partition that has a leader and no traffic, and may move.
     pub fn new(key: TopicPartition, replicas: Vec<NodeId>, bytes: u64) -> Partition {
         let traffic = Traffic::default();
-        Partition { key, replicas, bytes, has_leader: true, traffic, is_pinned: false, is_pinned_for_traffic: false }
+        Partition {
+            key,
+            replicas,
+            bytes,
+            has_leader: true,
+            traffic,
+            is_pinned: false,
+            is_pinned_for_traffic: false,
+            may_stay: Vec::new(),
+        }
     }
 }
 
@@ -136,7 +151,7 @@ impl Goal<'_> {
 pub enum Reason {
     /// A client has requested it.
     Requested,
-    /// A replica has been down for too long.
+    /// A replica has been down or outside the ISR for too long.
     Lost,
     /// A replica is on a broker that is drained.
     Drain,
@@ -226,7 +241,7 @@ impl Move {
 pub enum Obstacle {
     /// This broker holds replicas and is down.
     BrokerDown(NodeId),
-    /// The partition would keep a replica on this broker, which is down, so its move would never complete.
+    /// The partition would keep a replica on this broker, which is down, so its move might never complete.
     KeepsLostReplica(NodeId),
     /// The partition would keep a replica on this cordoned broker.
     KeepsCordonedReplica(NodeId),
@@ -258,8 +273,8 @@ pub fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal<'_>) -> Res
     Ok(moves)
 }
 
-/// The controller accepts a move only to registered brokers that are not cordoned, and completes it only when all of them
-/// are in the ISR.
+/// The controller accepts a client's move only to registered brokers that are not cordoned, and completes it only when
+/// all of them are in the ISR.
 fn unusable_targets(brokers: &[Broker], moves: &[Move]) -> Obstacles {
     let states: BTreeMap<NodeId, State> = brokers.iter().map(|broker| (broker.id, broker.state)).collect();
     let obstacle = |id: &NodeId| match states.get(id) {
@@ -270,11 +285,13 @@ fn unusable_targets(brokers: &[Broker], moves: &[Move]) -> Obstacles {
     moves.iter().filter_map(|moving| Some((moving.to.iter().find_map(obstacle)?, Some(moving.key.clone())))).collect()
 }
 
-/// Runs the phases of the module's list on the layout. Each move gets the `reason` that is set when it is planned.
+/// Runs the module's phases on `layout`, a working copy of the assignment. A move gets the `reason` that is set when
+/// its partition first changes.
 fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     if let Goal::Drain(ids) = goal {
         layout.reason = Reason::Drain;
         reject(replicas::drain(layout, ids))?;
+        // `Changed` reorders only the partitions that the drain moves anyway.
         leaders::even_out(layout, leaders::Scope::Changed);
         return Ok(());
     }
@@ -283,9 +300,9 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     reject(replicas::spread_over_racks(layout))?;
 
     layout.reason = Reason::Disk;
-    // From here on, moves leave each broker's `reserved_bytes` free.
+    // From here on, moves leave each broker's `reserved_bytes` free. The moves for the racks may use them.
     layout.keeps_reserve = true;
-    // A disk that stays full is no reason to leave the rest uneven.
+    // A disk that stays nearly full is no obstacle, so that the later phases still even out the rest.
     disks::relieve(layout);
 
     layout.reason = Reason::Replicas;
@@ -295,6 +312,7 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
 
     layout.reason = Reason::Bytes;
     for _ in 0..MAX_PASSES {
+        // `bytes::even_out` returns whether any replica has moved.
         if !bytes::even_out(layout) {
             break;
         }

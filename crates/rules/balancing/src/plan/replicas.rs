@@ -1,4 +1,7 @@
 //! Placing replicas: off a drained broker, across racks, and in equal numbers.
+//!
+//! Brokers and partitions are indexes into the `Layout`, the planned placement. Its `available` brokers are those that
+//! may give and receive replicas.
 
 use std::cmp::Reverse;
 
@@ -19,6 +22,7 @@ pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
     let mut replicas: Vec<(usize, usize)> = leaving
         .flat_map(|from| layout.brokers[from].partitions.iter().map(move |&partition| (partition, from)))
         .collect();
+    // Equal sizes keep the order of the planner's input (`origins`). `shared_sort_by_key` works like `sort_by_key`.
     replicas.shared_sort_by_key(|&(partition, _)| (Reverse(layout.size(partition)), layout.origins[partition]));
 
     let mut obstacles = Vec::new();
@@ -56,11 +60,13 @@ pub(crate) fn replacement(
     if rack.is_some() && neighbours(from) == 0 {
         candidates.retain(|&to| neighbours(to) == 0);
     }
+    // There was a candidate before the rack filter, so `None` means that this filter has removed all.
     emptiest(layout, partition, &candidates, neighbours).unwrap_or(Err(Obstacle::TooFewRacks))
 }
 
-/// The candidate with enough space that has the fewest `neighbours` in its rack, then one that keeps its reserve,
-/// and then the one with the fewest replicas, the fewest of this topic, and the least traffic and bytes.
+/// The candidate with enough space that has the fewest `neighbours` in its rack, then one whose replica may stay, then
+/// one that keeps its reserve, and then the one with the fewest replicas, the fewest of this topic, and the least
+/// traffic and bytes.
 /// Returns `None` without a candidate, and an error if none has space. The reserve is the disk space that moves for an
 /// even load leave free.
 pub(super) fn emptiest(
@@ -78,6 +84,7 @@ pub(super) fn emptiest(
         (
             !layout.fits(partition, to),
             neighbours(to),
+            !layout.may_stay(to, partition),
             uses_reserve,
             layout.count(to),
             of_topic,
@@ -98,6 +105,7 @@ pub(crate) fn spread_over_racks(layout: &mut Layout<'_>) -> Obstacles {
         return obstacles;
     }
     for partition in 0..layout.partitions.len() {
+        // A pinned partition moves only in a drain, or to replace a lost replica.
         if layout.partitions[partition].is_pinned {
             continue;
         }
@@ -144,9 +152,11 @@ impl Balance for Counts<'_, '_> {
         self.layout.count(broker)
     }
 
-    /// Prefers a replica of the topic that is most uneven between the two, and then one whose size evens out the bytes.
-    /// Both spare later swaps. A busy topic goes first, because no later phase moves a replica for its traffic.
-    /// Returns false if no replica can move between the two.
+    /// Moves one replica. `from` has at least two replicas more than `to`. Returns false if none can move.
+    ///
+    /// It prefers the topic that is most uneven between the two, and then a size that evens out the bytes. Both save
+    /// swaps of replicas in the plan's later phases. A busy replica of an uneven topic goes first, because no later
+    /// phase moves a replica for its traffic.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let layout = &*self.layout;
         let source = &layout.brokers[from];
@@ -157,15 +167,19 @@ impl Balance for Counts<'_, '_> {
         let bytes = source.bytes.saturating_sub(target.bytes).min(target.free_bytes);
         let ideal_size = bytes / (layout.count(from) - layout.count(to));
         let from_cursor = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
+        // `may_move` excludes pinned partitions, those that `to` has already, and moves that would worsen the spread
+        // over racks. `fits` checks the disk space.
         let movable =
             from_cursor.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
         let candidates: Vec<usize> = movable.take(CANDIDATES).collect();
 
         let busy_traffic = (source.traffic / layout.count(from)).saturating_mul(BUSY_FACTOR);
         let best = candidates.iter().min_by_key(|&&partition| {
-            // This is how many more replicas of the topic `from` has than `to`.
+            // This is how many more replicas of the topic `from` has than `to`. Index 1 would count the leaders.
             let surplus = layout.in_topic_of(from, partition)[0] - layout.in_topic_of(to, partition)[0];
+            // The replica is rated by the traffic that it has as a follower.
             let is_leader = false;
+            // With a surplus of 1, the two brokers would only exchange their numbers of this topic's replicas.
             let spreads_traffic = surplus > 1 && layout.traffic_of(partition, is_leader) > busy_traffic;
             (!spreads_traffic, Reverse(surplus), layout.size(partition).abs_diff(ideal_size))
         });
@@ -184,6 +198,8 @@ pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
     let obstacle = |to: usize| {
         let mut fuller = layout.available.iter().filter(|&&from| layout.count(from) > layout.count(to) + 1);
         let partition = fuller.find_map(|&from| {
+            // `free_capacity` is the free space that one replica can use, so at most that of one disk. `held` means
+            // that the broker had the replica before the plan, so it needs no space for it.
             let is_too_large = |partition: usize| {
                 layout.size(partition) >= layout.brokers[to].free_capacity() && !layout.held(to, partition)
             };

@@ -8,18 +8,19 @@ use std::collections::VecDeque;
 
 use super::layout::{Balance, Layout, level};
 
-/// Leaders are swapped until no broker is further above the mean.
+/// Leaders are swapped until no broker is more than this percentage above the mean.
 const EVEN_PERCENT: u64 = 5;
 /// A coordinator that moves must load its state, and its clients wait meanwhile. So a partition of an internal topic is
 /// only ever given in return, and only to a broker that is still this far above the mean after all other swaps.
 const COORDINATOR_PERCENT: u64 = 10;
 /// A broker may always be this many bytes per second above the mean.
 const MIN_EXCESS: u64 = 16 << 10;
-/// A swap must gain this fraction of the mean.
+/// A swap must gain at least the mean divided by this.
 const GAIN_DIVISOR: u64 = 500;
 /// The same for a swap that may move a coordinator.
 const COORDINATOR_GAIN_DIVISOR: u64 = 50;
-/// Two partitions whose traffic differs by less than this fraction are equally busy. Tomorrow the other may be ahead.
+/// Two partitions count as equally busy if their traffic differs by less than the busier one's divided by this. Such a
+/// small difference can reverse at any time.
 const MIN_DIFFERENCE_DIVISOR: u64 = 5;
 /// How many leaderships on each side of the ideal one are tried in return for a busy one.
 const NEIGHBOURS: usize = 8;
@@ -30,7 +31,7 @@ pub(crate) fn mean(layout: &Layout<'_>) -> u64 {
     total / layout.available.len().max(1) as u64
 }
 
-/// The traffic that is this percentage above the mean, and at least `MIN_EXCESS`.
+/// The traffic that exceeds the mean by this percentage, or by `MIN_EXCESS` if that is more.
 fn limit(mean: u64, percent: u64) -> u64 {
     mean.saturating_add((mean / 100 * percent).max(MIN_EXCESS))
 }
@@ -61,7 +62,7 @@ struct Swaps<'a, 'b> {
 /// A leadership that one broker could give to another. Of equally busy ones, the cheapest sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Offer {
-    /// What the leader has more than a follower.
+    /// The leader's traffic minus a follower's.
     traffic: u64,
     /// 1 if the plan does not change the partition anyway.
     cost: u64,
@@ -71,7 +72,7 @@ struct Offer {
 /// A partition and its new leader.
 type Handover = (usize, usize);
 
-/// What a swap gains of what is needed, and its cost. The greater is the better.
+/// A swap's gain, capped at the giver's excess over the mean, and its cost. A greater rank is better.
 type Rank = (u64, Reverse<u64>);
 
 impl Swaps<'_, '_> {
@@ -84,6 +85,8 @@ impl Swaps<'_, '_> {
         {
             let described = layout.partitions[partition];
             let is_coordinator = types::is_internal(&described.key.topic);
+            // A partition is pinned if the operator says so or it cannot move now, and pinned for traffic if it has
+            // moved recently.
             if described.is_pinned || described.is_pinned_for_traffic || (is_coordinator && !with_coordinators) {
                 continue;
             }
@@ -115,6 +118,7 @@ impl Swaps<'_, '_> {
     /// The swap between two brokers that gains what `from` needs at the lowest cost, or else gains the most.
     fn direct_swap(&self, from: usize, to: usize, outgoing: &[Offer]) -> Option<Vec<Handover>> {
         let mut incoming = self.offers(to, self.returns_coordinators);
+        // A leadership can only pass to a broker that has a replica of the partition.
         incoming.retain(|offer| self.layout.holds(from, offer.partition));
         incoming.sort_unstable();
 
@@ -145,8 +149,12 @@ impl Swaps<'_, '_> {
         Some(handovers)
     }
 
-    /// If `to` leads no quiet partition of which `from` has a replica, other brokers pass a quiet leadership along.
-    /// This is a breadth-first search for the shortest such chain.
+    /// The fallback if `direct_swap` finds nothing. `from` gives `to` the best of the `outgoing` leaderships. In
+    /// return, `to` gives a quiet one to another broker, which does the same, until one reaches `from`. So every broker
+    /// keeps its number of leaders. A leadership is quiet if it has at most a fifth of the given one's traffic.
+    ///
+    /// A breadth-first search finds the shortest chain. Returns `None` if no offer is worthwhile, if there is no chain,
+    /// or if the chain that was found would leave a broker as busy as `from` is.
     fn swap_along_chain(&self, from: usize, to: usize, outgoing: &[Offer]) -> Option<Vec<Handover>> {
         // The returned leadership is not known yet, and will be quiet, so the offers are ranked without one.
         let ranked = outgoing.iter().filter_map(|&offer| Some((self.rank(from, to, offer, None)?, offer)));
@@ -161,6 +169,8 @@ impl Swaps<'_, '_> {
             quiet.retain(|offer| offer.traffic <= given.traffic / MIN_DIFFERENCE_DIVISOR);
             quiet.sort_unstable();
             for offer in quiet {
+                // The first replica is the preferred leader, `giver`. Only its followers can take over without copying
+                // data.
                 for &next in &self.layout.replicas[offer.partition][1..] {
                     if next != to && self.layout.brokers[next].is_available && received[next].is_none() {
                         received[next] = Some((giver, offer));
@@ -203,6 +213,7 @@ impl Balance for Swaps<'_, '_> {
         if self.load(from) <= limit(self.mean, percent) {
             return false;
         }
+        // A coordinator's partition is only ever given in return, as `COORDINATOR_PERCENT` explains.
         let with_coordinators = false;
         let mut outgoing = self.offers(from, with_coordinators);
         outgoing.retain(|offer| offer.traffic >= self.min_gain() && self.layout.holds(to, offer.partition));

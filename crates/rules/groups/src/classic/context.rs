@@ -23,8 +23,11 @@ pub(crate) struct GroupContext<'a> {
     pub(crate) options: &'a GroupOptions,
     pub(crate) now: Now,
     pub(crate) out: &'a mut Decision,
+    /// Counters for the metrics.
     pub(crate) tally: &'a mut Tally,
+    /// Events for the broker's log.
     pub(crate) events: &'a mut Events,
+    /// Notes which limits have caused rejections.
     pub(crate) rejections: &'a state_machine::limits::Rejections,
 }
 
@@ -34,7 +37,8 @@ impl GroupContext<'_> {
         crate::batch_size::check(self.options, self.rejections, &self.group.id, std::slice::from_ref(record))
     }
 
-    /// Writes the group's record, which also replaces the previous one in memory.
+    /// Writes the group's record. It replaces the previous record in memory, so the members are no longer charged for
+    /// the old metadata in that one.
     pub(crate) fn store(&mut self, record: crate::GroupRecord) {
         self.group.members.note_stored();
         self.out.records.push(record);
@@ -54,7 +58,8 @@ impl GroupContext<'_> {
     /// Starts the sessions after the coordinator has loaded the group.
     pub(crate) fn resume(&mut self) {
         self.restart_sessions();
-        // The limit may have been lowered since the group was stored. The rebalance excludes the surplus members.
+        // The limit may have been lowered since the group was stored. The rebalance excludes the surplus members. No
+        // member has caused it, so its event names none.
         if self.group.members.len() > self.options.max_group_size && self.group.state().can_rebalance() {
             self.prepare_rebalance(RebalanceReason::TooManyMembers, None);
         }
@@ -89,10 +94,15 @@ impl GroupContext<'_> {
     }
 
     /// Removes a member or a pending member. Its waiting requests fail with UNKNOWN_MEMBER_ID.
+    /// It starts no rebalance, which is left to the caller.
     pub(crate) fn drop_member(&mut self, member_id: &str) {
+        // The waiting join is stored in the member, so it is completed before the removal. The response has no member
+        // id, because that id is not valid any more.
         self.complete_waiting_join(member_id, JoinAnswer::refused(ErrorCode::UnknownMemberId, Str::EMPTY));
-        // The group's own copy of the id is needed for the timers' keys, and the removal drops it.
+        // The timers' keys need the id as a `Str`. A pending member's is in `pending_joins`, from which `remove` drops
+        // it.
         let pending = self.group.pending_joins.get(member_id).cloned();
+        // This also removes a pending member, but returns `None` for it.
         let removed = self.group.remove(member_id);
         if let Some(member) = removed {
             self.cancel_member_timers(&member.member_id);
@@ -131,6 +141,7 @@ impl GroupContext<'_> {
 
     /// After a change of the members or their metadata, starts a rebalance or continues the one in progress.
     pub(crate) fn rebalance_or_complete_join(&mut self, reason: RebalanceReason, member_id: &str) {
+        // A rebalance can begin in any state of a live group except PreparingRebalance.
         if self.group.state().can_rebalance() {
             self.prepare_rebalance(reason, Some(member_id));
         } else {

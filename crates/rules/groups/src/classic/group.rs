@@ -72,7 +72,7 @@ impl ClassicGroup {
     pub(crate) fn from_stored(id: Str, stored: &StoredGroup) -> ClassicGroup {
         // The stored timestamp replaces the zero below.
         let mut group = ClassicGroup::new(id, 0);
-        // A group is stored with members only at the end of a rebalance.
+        // A group is stored with members only when all of them have an assignment.
         group.state = if stored.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
         group.state_timestamp = stored.state_timestamp;
         group.generation = stored.generation;
@@ -82,7 +82,7 @@ impl ClassicGroup {
         for member in &stored.members {
             group.members.insert(Member::from_stored(member, stored.protocol_name.as_ref()));
         }
-        // The members are charged for their current memory only, because the record has nothing older.
+        // The record has exactly these members' metadata, so no replaced metadata is charged to the memory limit.
         group.members.note_stored();
         group
     }
@@ -97,7 +97,7 @@ impl ClassicGroup {
         self.state
     }
 
-    /// The state before this one.
+    /// The state before the last transition. It is `Dead` until the first one.
     pub(crate) fn previous_state(&self) -> GroupState {
         self.previous_state
     }
@@ -155,8 +155,9 @@ impl ClassicGroup {
         if self.members.contains(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// The topics among these that the group reads. If the metadata of its consumers cannot be read, that is all of
-    /// them.
+    /// The topics among these that the group reads, whose offsets must neither expire nor be deleted. If a member's
+    /// subscription is unknown or cannot be parsed, that is all of them, to be safe. If the members are not consumers,
+    /// it is none.
     pub(crate) fn read_among<'t>(&self, topics: impl Iterator<Item = &'t Str>) -> BTreeSet<&'t [u8]> {
         if !self.uses_consumer_protocol() {
             return BTreeSet::new();
@@ -274,7 +275,7 @@ impl ClassicGroup {
         removed
     }
 
-    /// How many requests wait.
+    /// The number of parked JoinGroup, SyncGroup and Heartbeat requests.
     pub(crate) fn waiting(&self) -> usize {
         let of_member = |member: &Member| {
             usize::from(member.awaiting_join.is_some())
@@ -287,6 +288,7 @@ impl ClassicGroup {
     /// Removes all waiting requests, each with a response of its type to which the caller must add the error.
     pub(crate) fn abandon(&mut self, answers: &mut Vec<(Ticket, Answer)>) {
         for member_id in self.members.ids() {
+            // `set_awaiting_join` returns the previous value, which is the ticket of the parked JoinGroup.
             if let Some(ticket) = self.members.set_awaiting_join(&member_id, None) {
                 answers.push((ticket, Answer::Join(JoinAnswer::refused(ErrorCode::None, member_id.clone()))));
             }

@@ -18,7 +18,7 @@ use crate::Answer;
 use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 
-/// What is left of a third of the session timeout for the network.
+/// A hold ends at least this long before a third of the session timeout, which leaves time for the network.
 const HOLD_MARGIN_MS: i32 = 500;
 
 /// A member's heartbeat.
@@ -32,7 +32,7 @@ pub struct Heartbeat {
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// The client is `vltava-client`.
+    /// The client is `vltava-client`, whose heartbeats may be held even if holding is not configured.
     pub is_own_client: bool,
 }
 
@@ -71,8 +71,10 @@ impl DecisionContext<'_> {
 }
 
 impl GroupContext<'_> {
-    /// With `Ok`, the heartbeat has its response or is held. The caller responds to an error.
+    /// Restarts the member's session timeout. With `Ok`, the heartbeat has its response, or is held so that the member
+    /// learns of the next rebalance at once. The caller responds to an error.
     fn heartbeat(&mut self, ticket: Ticket, command: &Heartbeat) -> Result<(), ErrorCode> {
+        // This fails if the member is unknown, or if another member has taken over its instance id.
         self.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
         if command.generation != self.group.generation {
             return Err(ErrorCode::IllegalGeneration);
@@ -88,6 +90,7 @@ impl GroupContext<'_> {
             // This error requests that the member rejoin.
             GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
             GroupState::Stable if self.hold(ticket, command) => Ok(()),
+            // In `CompletingRebalance` the member has already joined the current generation, so it need not rejoin.
             _ => {
                 self.answer(ticket, Answer::Heartbeat(ErrorCode::None));
                 Ok(())
@@ -95,7 +98,8 @@ impl GroupContext<'_> {
         }
     }
 
-    /// Holds a heartbeat. Returns false if holding is off, or the session leaves no time for it.
+    /// Holds a heartbeat. Returns false if holding is off for this client, if it is the member's first since the group
+    /// was loaded, or if the session leaves no time for it.
     fn hold(&mut self, ticket: Ticket, command: &Heartbeat) -> bool {
         let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
         let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };

@@ -17,7 +17,7 @@ use super::{GroupContext, GroupState};
 use crate::coordinator::DecisionContext;
 use crate::{Answer, GroupRecord, RebalanceReason};
 
-/// The maximum length of a protocol type. The group keeps it even when it has no member to which it could be charged.
+/// The maximum length of a protocol type. An empty group keeps its type, and no member's memory accounts for it then.
 const MAX_PROTOCOL_TYPE_BYTES: usize = 255;
 
 /// A JoinGroup request.
@@ -120,7 +120,9 @@ impl DecisionContext<'_> {
     /// Handles a JoinGroup request, and creates the group if necessary. The `Ticket` identifies the request for its
     /// response, which may come later.
     pub(crate) fn join(&mut self, ticket: Ticket, command: JoinGroup) {
-        // A classic member joins a consumer group that has members. An empty group of another protocol is replaced.
+        // A consumer group is one that uses the consumer protocol (KIP-848). If it has members, the classic member
+        // joins it. An empty consumer or streams group is replaced by a classic one, and `check_join` rejects a streams
+        // group with members.
         let joins_consumers = self.has_consumers(&command.group_id);
         let replaces_consumers = !joins_consumers && self.consumer_group(&command.group_id).is_some();
         let replaces_streams = self.streams_group(&command.group_id).is_some();
@@ -136,7 +138,8 @@ impl DecisionContext<'_> {
         }
 
         let group_id = command.group_id.clone();
-        // `open_group` creates the group's in-memory ("soft") state if it has none.
+        // `open_group` creates the classic group's in-memory ("soft") state if it has none. An empty group of another
+        // type is removed only after the join is accepted.
         let joined = self.open_group(&group_id).join(ticket, command);
         if let Err(refusal) = joined {
             self.answer(ticket, Answer::Join(*refusal));
@@ -147,16 +150,20 @@ impl DecisionContext<'_> {
             if replaces_consumers {
                 self.remove_empty_consumer_group(&group_id);
             } else if replaces_streams {
+                // The coordinator appends `out.records` to its log after this call, and applies them only then. Until
+                // then, `forget_streams_group` hides the old group.
                 let tombstones = self.streams_tombstones(&group_id);
                 self.out.records.extend(tombstones);
                 self.forget_streams_group(&group_id);
             }
+            // This is the in-memory state that `open_group` has created.
             let Some(group) = self.live_group(&group_id) else { return };
             // Written now, so that the group is stored before its first generation.
             let record = group.group.empty_record();
             self.out.records.push(record);
         }
-        // A group that is left without members and pending members needs no in-memory state.
+        // If the group has neither members nor pending members, which have an id but have not joined with it yet, this
+        // marks its in-memory state for removal.
         self.note_idle(&group_id);
     }
 
@@ -208,7 +215,7 @@ impl GroupContext<'_> {
         if !self.has_capacity_for(&command.member_id) {
             // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
             self.rejections.note_for(&limits::CLASSIC_MEMBERS, &self.group.id, 0);
-            // A member that is excluded from the next generation is removed at once.
+            // If the client is a member, it is excluded from the next generation, so it is removed at once.
             self.drop_member(&command.member_id);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
@@ -299,6 +306,7 @@ impl GroupContext<'_> {
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
         self.group.pending_joins.insert(member_id.clone());
+        // The id is dropped unless the client uses it within its session timeout.
         self.expect_member(member_id.clone(), command.session_timeout_ms);
         self.answer(ticket, Answer::Join(JoinAnswer::refused(ErrorCode::MemberIdRequired, member_id)));
         Ok(())
@@ -319,20 +327,23 @@ impl GroupContext<'_> {
         if let Err(code) = self.group.validate_member(&member_id, command.instance_id.as_deref()) {
             return refused(code, member_id);
         }
-        // A heartbeat whose response is being delayed would block this join's response on the connection.
+        // A heartbeat whose response is being delayed would block this join's response on the connection, so it
+        // succeeds now.
         self.complete_held_heartbeat(&member_id, ErrorCode::None);
 
         let member = self.group.members.get(&member_id);
         let is_changed = member.is_some_and(|member| !member.has_protocols(&command.protocols));
+        // The reason is used only if the join starts a rebalance. Without a change, only the leader of a stable group
+        // does that.
         let reason = if is_changed { RebalanceReason::SubscriptionChanged } else { RebalanceReason::LeaderRejoined };
         match self.group.state() {
             GroupState::PreparingRebalance => self.update_member(ticket, &member_id, command, reason),
-            // If the metadata is unchanged, the JoinGroup response was probably lost, and the member gets it again.
             GroupState::CompletingRebalance if is_changed => self.update_member(ticket, &member_id, command, reason),
             // The leader rejoins when the input of its assignment has changed, such as the number of partitions.
             GroupState::Stable if is_changed || self.group.is_leader(&member_id) => {
                 self.update_member(ticket, &member_id, command, reason);
             }
+            // Nothing has changed, so the member has probably missed its JoinGroup response, and gets it again.
             GroupState::CompletingRebalance | GroupState::Stable => {
                 let answer = self.group.join_response(&member_id);
                 self.answer(ticket, Answer::Join(answer));
@@ -358,6 +369,8 @@ impl GroupContext<'_> {
         if self.group.leader.is_none() {
             self.group.leader = Some(member_id.clone());
         }
+        // `is_unheard` is only for members that were loaded from the log. `is_new` lasts until the first join has its
+        // response.
         self.group.members.insert(Member {
             member_id: member_id.clone(),
             instance_id: command.instance_id.as_ref().map(Str::detached),

@@ -55,7 +55,8 @@ impl DecisionContext<'_> {
             self.answer(ticket, Answer::Leave(answer));
             return;
         }
-        // A classic member can also belong to a group of the consumer protocol (KIP-848).
+        // A classic member can also belong to a group of the consumer protocol (KIP-848), which `has_consumers`
+        // detects.
         if self.has_consumers(&command.group_id) {
             self.leave_consumers(ticket, command);
             return;
@@ -82,7 +83,7 @@ impl GroupContext<'_> {
         for leaving in members {
             let code = match self.member_to_leave(leaving) {
                 Ok(member_id) => {
-                    // The client must be read before the member is removed.
+                    // The broker's log names the member's client, which must be read before the member is removed.
                     let client = self.client_of(&member_id);
                     self.drop_member(&member_id);
                     first_to_leave.get_or_insert((member_id, client));
@@ -93,12 +94,15 @@ impl GroupContext<'_> {
             codes.push(code);
         }
 
-        // One rebalance covers all, and its event names the first. An empty group has only lost a pending member (one
-        // that had an id but had not joined), and needs none.
+        // One rebalance covers all, and its log event names the first member. A group in the state `Empty` can only
+        // have lost a pending member (one that had an id but had not joined), and needs none.
         if let Some((member_id, client)) = first_to_leave
             && self.group.state() != GroupState::Empty
         {
+            // If the join phase is in progress, no new rebalance begins. The phase ends if the other members have all
+            // joined.
             self.rebalance_or_complete_join(RebalanceReason::Left, &member_id);
+            // This adds the client to that event.
             self.events.identify(&member_id, client);
         }
         codes
@@ -114,6 +118,8 @@ impl GroupContext<'_> {
         } else if self.group.pending_joins.contains(leaving.member_id.as_str()) {
             Ok(leaving.member_id.clone())
         } else {
+            // This fails with FENCED_INSTANCE_ID if another member has the instance id, and with UNKNOWN_MEMBER_ID if
+            // either id is unknown.
             self.group.validate_member(&leaving.member_id, instance_id)?;
             Ok(leaving.member_id.clone())
         }

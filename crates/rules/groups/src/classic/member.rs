@@ -39,18 +39,21 @@ pub(crate) struct Member {
     pub(super) protocols: Protocols,
     /// `Members` counts this, so only `Members` may change it.
     pub(crate) assignment: Bytes,
-    /// `Members` counts this, so only `Members` may change it.
+    /// Its JoinGroup request that waits for a response. `Members` counts this, so only `Members` may change it.
     pub(super) awaiting_join: Option<Ticket>,
+    /// Its SyncGroup request that waits for the leader's assignment.
     pub(crate) awaiting_sync: Option<Ticket>,
+    /// Its heartbeat whose response is delayed until a rebalance begins or its time is up.
     pub(crate) held_heartbeat: Option<Ticket>,
-    /// It was loaded from the log, and has sent this coordinator no heartbeat yet.
+    /// It was loaded from the log, and has sent this coordinator no heartbeat yet. Its first one is never delayed.
     pub(crate) is_unheard: bool,
     /// Its first join has had no response yet, so it does not know that it is a member.
     pub(crate) is_new: bool,
 }
 
 impl Member {
-    /// Restores a member from its record, which has only the selected protocol.
+    /// Restores a member from its group's record in `__consumer_offsets`. That has only the protocol that the group has
+    /// selected, if any, and `stored.subscription` is the member's metadata for it.
     pub(crate) fn from_stored(stored: &StoredMember, protocol_name: Option<&Str>) -> Member {
         let protocols = match protocol_name {
             Some(name) => vec![(name.clone(), stored.subscription.clone())],
@@ -95,7 +98,7 @@ impl Member {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
-    /// Its metadata for this protocol.
+    /// Its metadata for this protocol; empty if it does not support the protocol.
     pub(crate) fn metadata(&self, protocol_name: &str) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| name.as_str() == protocol_name);
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()

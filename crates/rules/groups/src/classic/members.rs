@@ -23,7 +23,7 @@ pub(crate) struct Members {
     /// Their peak memory since the group was last stored. The group's record and its protocol name keep replaced
     /// metadata alive.
     peak_bytes: usize,
-    /// The larger of `bytes` and `peak_bytes`.
+    /// The larger of `bytes` and `peak_bytes`, as this group's part of a total that counts toward the memory limit.
     charged: Share,
 }
 
@@ -101,17 +101,18 @@ impl Members {
         self.by_id.insert(member.member_id.clone(), member);
     }
 
+    /// Removes a member and its part of the counts. `None` if no member has this id.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.by_id.remove(member_id)?;
-        // The instance id may belong to another member by now.
+        // If `insert` has added another member with the same instance id, the entry is that member's and stays.
         if let Some(instance_id) = &member.instance_id
             && self.by_instance.get(instance_id.as_str()) == Some(&member.member_id)
         {
             self.by_instance.remove(instance_id.as_str());
         }
         self.remove_support(&member.protocols);
-        // The group's record may still hold this member's metadata, so the charge stays until the group is stored
-        // again.
+        // The group's stored record may still hold this member's metadata, so the charged memory must not shrink until
+        // `note_stored`. The method `bytes` returns that charge, which can exceed the field `bytes`.
         self.peak_bytes = self.bytes();
         self.resize(0, member.bytes());
         self.awaiting_join -= usize::from(member.is_awaiting_join());
@@ -157,7 +158,7 @@ impl Members {
         self.protocol_counts.get(protocol_name).copied().unwrap_or(0) == self.by_id.len()
     }
 
-    /// The protocol that most members prefer among those that all support. In a tie, the first name wins.
+    /// The protocol that most members prefer among those that all support. A tie goes to the name that sorts first.
     pub(crate) fn elected_protocol(&self) -> Option<Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.by_id.values() {

@@ -25,9 +25,11 @@ impl GroupContext<'_> {
             self.events.identify(member_id, self.client_of(member_id));
         }
 
+        // Only in this state do SyncGroup requests wait, for the leader's assignment, which is obsolete from here on.
         if self.group.state() == GroupState::CompletingRebalance {
             self.fail_syncs(ErrorCode::RebalanceInProgress);
         }
+        // The members that have not synced in the old generation must not be removed for that.
         self.group.pending_syncs.clear();
         self.timers.cancel(Timer::Sync(self.group.id.clone()));
         self.complete_held_heartbeats(ErrorCode::RebalanceInProgress);
@@ -35,8 +37,9 @@ impl GroupContext<'_> {
         let is_initial = self.group.state() == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance);
         if is_initial {
-            // More members of a new group are probably about to join.
-            // So the join phase waits in steps of this delay, and in total for about the rebalance timeout at most.
+            // More members of a new group are probably about to join, and each would cause another rebalance. So the
+            // join phase waits for `group.initial.rebalance.delay.ms`, and `join_phase_ended` repeats that while
+            // members keep joining. `remaining_ms` limits the total to the longest rebalance timeout among the members.
             let delay_ms = self.options.initial_rebalance_delay_ms;
             let remaining_ms = self.group.members.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
             self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
@@ -69,9 +72,13 @@ impl GroupContext<'_> {
             return;
         }
         match self.group.initial_delay {
+            // A member has joined during the step of the initial delay that has just ended, and time for another
+            // remains.
             Some(step) if self.group.new_member_added && step.remaining_ms != 0 => {
                 self.group.new_member_added = false;
                 let delay_ms = self.options.initial_rebalance_delay_ms.min(step.remaining_ms);
+                // Only the last step can be shorter, so subtracting the previous step's length gives the same result as
+                // subtracting the new one's.
                 let remaining_ms = step.remaining_ms.saturating_sub(step.delay_ms).max(0);
                 self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
                 self.await_joins(delay_ms);
@@ -95,6 +102,7 @@ impl GroupContext<'_> {
 
         if self.group.members.is_empty() {
             self.next_generation(GroupState::Empty);
+            // Only an empty generation is stored here. One with members is stored when the leader sends its assignment.
             self.store(self.group.record());
         } else if self.elect_leader() {
             self.next_generation(GroupState::CompletingRebalance);
@@ -137,6 +145,7 @@ impl GroupContext<'_> {
             if let Some(member) = self.group.members.get_mut(&member_id) {
                 member.is_new = false;
             }
+            // This includes a static member that has not rejoined, so the timeout of the sync phase can remove it.
             self.group.pending_syncs.insert(member_id);
         }
 

@@ -19,6 +19,7 @@ impl GroupContext<'_> {
         self.renew_member(ticket, &new_id, command);
 
         match self.group.state() {
+            // `elected_protocol` repeats the members' vote on the protocol, with this member's new preferences.
             GroupState::Stable if self.group.members.elected_protocol() == self.group.protocol_name => {
                 self.keep_generation(&new_id, old_leader, can_skip);
             }
@@ -31,20 +32,25 @@ impl GroupContext<'_> {
         }
     }
 
-    /// Gives the member its new id, and fences the requests that still wait under the old one.
+    /// Gives the member its new id, and fails the JoinGroup, SyncGroup and Heartbeat requests that still wait under the
+    /// old one with FENCED_INSTANCE_ID. The member keeps its assignment, and stays the leader if it was.
     fn fence(&mut self, old_id: &Str, new_id: &Str) {
         self.complete_waiting_join(old_id, JoinAnswer::refused(ErrorCode::FencedInstanceId, old_id.clone()));
         self.cancel_member_timers(old_id);
 
         let Some(mut member) = self.group.members.remove(old_id) else { return };
+        // Each of these is the ticket of a request whose response is delayed, if there is one. The coordinator can
+        // delay a heartbeat until a rebalance begins.
         let syncing = member.awaiting_sync.take();
         let heartbeat = member.held_heartbeat.take();
         member.member_id = new_id.clone();
-        // A returning member does not count as new, so its session cannot expire while its join waits.
+        // `is_new` marks a member whose first join has had no response, and whose session can therefore expire while
+        // that join waits. This must not happen to a returning member.
         member.is_new = false;
         if self.group.is_leader(old_id) {
             self.group.leader = Some(new_id.clone());
         }
+        // If the old id has not sent its SyncGroup in this generation yet, the group waits for that of the new id.
         if self.group.pending_syncs.remove(old_id) {
             self.group.pending_syncs.insert(new_id.clone());
         }

@@ -9,8 +9,8 @@ use bytes::Buf;
 #[error("malformed consumer subscription")]
 pub(crate) struct MalformedSubscription;
 
-/// Visits the name of each subscribed topic. The names are not collected, because as strings they would take many times
-/// their encoded size.
+/// Visits the name of each topic in the encoded subscription `rest`. The names are not collected, because as strings
+/// they would take many times their encoded size. After an error, the topics before it have been visited.
 pub(crate) fn each_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Result<(), MalformedSubscription> {
     let _version = rest.try_get_i16().map_err(|_| MalformedSubscription)?;
     let count = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
@@ -25,14 +25,14 @@ pub(crate) fn each_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Resul
         visit(take(&mut rest, length)?);
     }
 
-    // The user data that follows is unused, but must be complete; -1 means none.
+    // All versions continue with the user data. It is not used, but bytes that end within it are malformed. A negative
+    // length means that there is none.
     let length = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     take(&mut rest, usize::try_from(length).unwrap_or(0)).map(drop)
 }
 
-/// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be
-/// read.
-/// Returns `None` if the bytes end early or are malformed.
+/// Visits the name of each topic in a ConsumerProtocolAssignment. Returns `None` if the bytes end early or are
+/// malformed; the topics before that point have been visited.
 pub(crate) fn each_assigned_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Option<()> {
     let _version = rest.try_get_i16().ok()?;
     let count = rest.try_get_i32().ok()?;

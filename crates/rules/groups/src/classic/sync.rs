@@ -52,7 +52,7 @@ impl SyncAnswer {
 impl DecisionContext<'_> {
     /// Passes the sync to its group. The `Ticket` identifies the request for its response, which may come later.
     pub(crate) fn sync(&mut self, ticket: Ticket, command: SyncGroup) {
-        // A classic member can also belong to a group of the consumer protocol (KIP-848).
+        // A classic member can also belong to a group of the consumer protocol (KIP-848), which `has_consumers` tests.
         if self.has_consumers(&command.group_id) {
             self.sync_consumers(ticket, &command);
             return;
@@ -78,11 +78,13 @@ impl GroupContext<'_> {
     fn sync(&mut self, ticket: Ticket, command: SyncGroup) -> Result<(), ErrorCode> {
         self.check_sync(&command)?;
         let member_id = command.member_id.clone();
-        // A heartbeat whose response is being delayed would block this sync's response on the connection.
+        // The coordinator can delay a heartbeat's response, to announce a rebalance with it. Responses on a connection
+        // keep their order, so that one would block this sync's response.
         self.complete_held_heartbeat(&member_id, ErrorCode::None);
         match self.group.state() {
             GroupState::Empty | GroupState::Dead => return Err(ErrorCode::UnknownMemberId),
             GroupState::PreparingRebalance => return Err(ErrorCode::RebalanceInProgress),
+            // Each sync waits for the assignment. That includes the leader's own, to which `assign` responds too.
             GroupState::CompletingRebalance => {
                 self.await_sync(&member_id, ticket);
                 self.note_synced(&member_id);
@@ -122,7 +124,8 @@ impl GroupContext<'_> {
         }
     }
 
-    /// Ends the deadline of the sync phase when the last member has synced.
+    /// Members that do not sync within the rebalance timeout are removed. This cancels that timer when the last one has
+    /// synced.
     fn note_synced(&mut self, member_id: &str) {
         self.group.pending_syncs.remove(member_id);
         if self.group.pending_syncs.is_empty() {
@@ -139,6 +142,7 @@ impl GroupContext<'_> {
         if let Err(code) = self.check_assigned(&record, bytes_before) {
             // `fail_syncs` also clears the assignments, which frees their memory.
             self.fail_syncs(code);
+            // `None` means that the log event of this rebalance names no member as its cause.
             self.prepare_rebalance(crate::RebalanceReason::AssignmentTooLarge, None);
             return;
         }

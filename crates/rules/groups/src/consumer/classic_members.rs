@@ -5,8 +5,10 @@
 //! is a new target, when the member must revoke partitions, or when a partition that it waits for is free. It does not
 //! while the target is delayed, because the member would rejoin repeatedly in vain (KAFKA-20272).
 //!
-//! The *target* is the assignment that the coordinator has computed for the group's epoch. A `Draft` is a working copy
-//! of the group, whose changes take effect only with `commit_draft`.
+//! The *target* is the assignment that the coordinator has computed for the group's epoch. A new one is *delayed* until
+//! the assignment interval has passed since the last. A `Draft` is a working copy of the group, whose changes take
+//! effect only with `commit_draft`. `self.durable` is the state that the log stores, and `self.soft` is the state that
+//! exists only in memory. A `Ticket` identifies the request that gets a response.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +55,7 @@ impl DecisionContext<'_> {
         let member_id = if has_no_id { &command.new_member_id } else { &command.member_id };
         let is_member = draft.group().member(member_id).is_some();
         if !is_member && draft.group().len() >= options.max_group_size {
-            // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
+            // This counts the rejection for the operator. The 0 means that no sufficient limit is known.
             self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
@@ -62,6 +64,8 @@ impl DecisionContext<'_> {
         if command.protocol_type.as_str() != CONSUMER || !draft.group().supports_protocols(names) {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
+        // From JoinGroup version 4 on, a dynamic member must join again with its new id. Unlike a classic group, this
+        // one does not remember the id: the next join with it creates the member.
         if has_no_id && command.instance_id.is_none() && command.requires_known_member_id {
             return Ok(JoinAnswer::refused(ErrorCode::MemberIdRequired, member_id.detached()));
         }
@@ -71,14 +75,15 @@ impl DecisionContext<'_> {
         let subscription =
             consumer_protocol::subscription(metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
 
+        // A `Change` has the member before and after this request, and the id of the static member that it replaces.
         let mut change = find_classic_member(&mut draft, command, member_id, has_no_id)?;
         apply_join(&mut change.after, command, &subscription);
         // The replaced static member may have been the last one that used the consumer protocol.
         // The group is then downgraded: it becomes a classic group again.
         let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
 
-        // A `Viewer` limits the topics that a pattern may match. A classic member has no pattern, so it has no effect
-        // here.
+        // `note_subscription` writes the member's metadata to the draft. The `Viewer` limits the topics that a pattern
+        // may match, and a classic member has no pattern.
         let has_subscription_changed =
             self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
         let topics = self.soft.topics.clone();
@@ -99,21 +104,24 @@ impl DecisionContext<'_> {
         let is_unchanged = !draft.has_changed();
         self.commit_draft(draft)?;
         if let Some(replaced) = &change.replaced {
+            // This drops the timers of the old member id, and fails its waiting heartbeat, if any.
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
 
         // The member has rejoined, and must now sync within its rebalance timeout.
         self.soft.timers.cancel(Timer::ClassicJoin { group: group_id.clone(), member: change.id.clone() });
+        // For a classic member, this only cancels the timer for revoking partitions. The sync timer below and the join
+        // timer of `expect_classic_join` apply instead.
         self.time_revocation(&group_id, &change.id, &change.before, &after);
         self.restart_consumer_session(&group_id, &change.id, command.session_timeout_ms);
         let sync = Timer::ClassicSync { group: group_id.clone(), member: change.id.clone() };
         self.soft.timers.schedule(sync, self.now.after_ms(after.rebalance_timeout_ms.into()));
-        // This schedules a delayed target, and the responses to other members whose heartbeats are waiting for a
-        // change.
+        // This sets the timer that computes a delayed target. If the group has changed, the timer fires at once for
+        // other members whose heartbeats are parked until a change.
         self.expect_target(&group_id, target, !is_unchanged);
 
-        // The remaining fields are empty. Without a leader's id, the client acts as a follower and computes no
-        // assignment.
+        // `refused` only supplies the member id and the empty fields. Without a leader's id, the client acts as a
+        // follower and computes no assignment.
         Ok(JoinAnswer {
             error: ErrorCode::None,
             generation: after.epoch,
@@ -185,6 +193,8 @@ impl DecisionContext<'_> {
         self.restart_consumer_session(&group_id, &id, session_ms);
 
         let Some(group) = self.consumer_group(&group_id) else { return Ok(()) };
+        // In `UnrevokedPartitions` the member must give partitions up. In `UnreleasedPartitions` it waits for those of
+        // other members, and can take them when none has an owner any more.
         let must_rejoin = member.epoch < group.target_epoch
             || member.state == MemberState::UnrevokedPartitions
             || (member.state == MemberState::UnreleasedPartitions && !waits_for_others(group, &id, &member));
@@ -221,7 +231,7 @@ impl DecisionContext<'_> {
         self.answer(ticket, Answer::Leave(answer));
     }
 
-    /// A member that uses the classic protocol.
+    /// The id and a copy of a member that uses the classic protocol. Any other member gives UNKNOWN_MEMBER_ID.
     fn classic_member(
         &self,
         group_id: &str,
@@ -233,6 +243,7 @@ impl DecisionContext<'_> {
             None => group.member_id(member_id).ok_or(ErrorCode::UnknownMemberId)?,
             Some(instance_id) => {
                 let current = group.of_instance(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
+                // This fails with FENCED_INSTANCE_ID if the instance has another member id than the request.
                 check_instance(current, instance_id, member_id)?;
                 current
             }
@@ -281,6 +292,7 @@ fn find_classic_member(
         }
         Some(current_id) => {
             let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
+            // The new id inherits the assignment and the target, and starts again at the member epoch of a join.
             let member = draft.replace_static(&current_id, &id, current);
             Ok(Change { replaced: Some(current_id), ..Change::begin(id, member) })
         }

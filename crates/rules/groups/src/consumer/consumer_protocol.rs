@@ -24,7 +24,7 @@ pub(crate) struct Subscription {
     pub(crate) rack_id: Option<Str>,
 }
 
-/// Reads a subscription.
+/// Reads a ConsumerProtocolSubscription. It skips the user data and the generation.
 pub(crate) fn subscription(metadata: &Bytes) -> Result<Subscription, MalformedProtocol> {
     let mut rest = metadata.clone();
     let version = rest.try_get_i16().map_err(|_| MalformedProtocol)?;
@@ -32,7 +32,6 @@ pub(crate) fn subscription(metadata: &Bytes) -> Result<Subscription, MalformedPr
     for _ in 0..count(&mut rest)? {
         subscription.topics.insert(text(&mut rest)?.ok_or(MalformedProtocol)?);
     }
-    // The user data.
     skip_bytes(&mut rest)?;
 
     if version >= 1 {
@@ -68,7 +67,7 @@ pub(crate) fn assignment(bytes: &Bytes) -> Result<Assignment, MalformedProtocol>
     Ok(Assignment { topics, has_user_data: user_data_length > 0 })
 }
 
-/// Writes an assignment in this version.
+/// Writes an assignment in this version. `topics` has the partition numbers of each topic.
 pub(crate) fn assignment_bytes(version: i16, topics: &BTreeMap<Str, Vec<i32>>) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(version);
@@ -113,7 +112,8 @@ fn text(rest: &mut Bytes) -> Result<Option<Str>, MalformedProtocol> {
     }
     let bytes = take(rest, usize::try_from(length).map_err(|_| MalformedProtocol)?)?;
     let text = String::from_utf8_lossy(&bytes);
-    // Replacing invalid UTF-8 makes the text longer, and it could then exceed the limit of a record's string.
+    // Replacing invalid UTF-8 makes the text longer. It could then exceed the int16 length of a string in the
+    // group's records.
     if text.len() > i16::MAX as usize {
         return Err(MalformedProtocol);
     }

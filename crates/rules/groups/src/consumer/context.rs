@@ -3,7 +3,7 @@
 //! A *decision* is the coordinator's handling of one request or timeout. A `Draft` is a working copy of a group, with
 //! the records that the decision has written for it. The *target* is the assignment that the coordinator has computed
 //! for the group's epoch. A *held heartbeat* is one whose response is delayed until the member's assignment changes or
-//! its time is up. *Soft* state is kept only in memory.
+//! its time is up. *Soft* state is kept only in memory, and *durable* state is built from the log's records.
 
 use std::collections::BTreeSet;
 
@@ -71,15 +71,19 @@ impl<'a> DecisionContext<'a> {
         Ok((draft, is_classic))
     }
 
-    /// Adds a draft's records to the decision.
-    /// Fails without any effect on the group if they exceed the batch size or the memory limit.
+    /// Adds a draft's records to the decision, and makes its group the one that the rest of the decision sees. Fails
+    /// without any effect on the group if the records do not fit into one batch of `__consumer_offsets`, or if the
+    /// group would exceed the memory limit.
     pub(crate) fn commit_draft(&mut self, draft: Draft<'_>) -> Result<(), Refusal> {
         self.check_size(&draft.id, draft.records())?;
         let growth = self.check_memory(&draft)?;
         // One decision may let many groups grow, so the next check must see this growth before the records are applied.
+        // `consumer_bytes` is this coordinator's part of the node's total, which `check_memory` reads. `share_usage`
+        // later resets it to the size of the durable state.
         self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
 
-        // The event is for the broker's log, and `identify` adds the member's client to it.
+        // `rebalance` is set if the draft has raised the group epoch. It has the reason, and the member that caused it,
+        // if any. The event is for the broker's log, and `identify` adds that member's client id and host to it.
         if let Some((reason, member_id)) = &draft.rebalance {
             let raised = EventKind::ConsumerRebalance { epoch: draft.group().epoch, reason: *reason };
             self.soft.events.push(&draft.id, member_id.as_deref(), raised);
@@ -95,6 +99,7 @@ impl<'a> DecisionContext<'a> {
 
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();
+        // `changed` is `None` if the decision has not changed the group. In `drafts`, `None` would mark it as removed.
         if let Some(changed) = changed {
             self.drafts.insert(id, Some(changed));
         }
@@ -145,6 +150,7 @@ impl<'a> DecisionContext<'a> {
             Ok(_) => *draft = with_target,
             Err(refusal) if self.subscriptions_grow(&with_target) => return Err(refusal),
             Err(_) => {
+                // `note_assignment` keeps a list of the groups whose target did not fit, for the operator.
                 let has_fitted = false;
                 self.soft.note_assignment(&draft.id, has_fitted);
                 return Ok(Target::Current);
@@ -156,8 +162,8 @@ impl<'a> DecisionContext<'a> {
     }
 
     /// Reconciles a member as far as is possible now, and writes the result.
-    /// Returns the member after that step toward its target. `owned` has the partitions that it reports as its own, and
-    /// is `None` if it has not reported them.
+    /// Returns the member after that step toward its target. `change.after` is the member with the request applied.
+    /// `owned` has the partitions that it reports as its own, and is `None` if it has not reported them.
     pub(super) fn reconcile(
         &self,
         draft: &mut Draft<'_>,
@@ -176,6 +182,7 @@ impl<'a> DecisionContext<'a> {
         let target = group.target(&change.id).unwrap_or(&nothing);
         let subscribed: BTreeSet<Uuid> = self.soft.topics.ids(&group.topics_of(member));
         let step = Step { group, target_epoch, target, subscribed: &subscribed, has_subscription_changed, owned };
+        // The step fails only for a member in a state that a newer version has written.
         let after = step.take(member)?;
         if after != *member {
             draft.write(ConsumerEntry::assignment(&change.id, &after));
@@ -192,7 +199,8 @@ impl<'a> DecisionContext<'a> {
         after: &ConsumerMember,
     ) {
         let timer = Timer::Revocation { group: group_id.clone(), member: member_id.clone() };
-        // A classic member has the deadlines for its join and its sync instead.
+        // A member with the classic protocol has deadlines for its join and its sync instead. `classic_members.rs`
+        // starts those.
         if after.state != MemberState::UnrevokedPartitions || after.is_classic() {
             self.soft.timers.cancel(timer);
         } else if before.state != MemberState::UnrevokedPartitions
@@ -204,8 +212,8 @@ impl<'a> DecisionContext<'a> {
         }
     }
 
-    /// After a change, schedules the next decision to respond to the held heartbeats. Also schedules a target that is
-    /// not due yet.
+    /// Sets the group's timer, which computes the target and responds to the held heartbeats. It fires at once if the
+    /// group has changed and a heartbeat is held, and otherwise when a delayed target is due.
     pub(super) fn expect_target(&mut self, group_id: &Str, target: Target, has_changed: bool) {
         let timer = Timer::Consumers(group_id.clone());
         if has_changed && self.has_held(group_id) {
@@ -253,6 +261,8 @@ impl<'a> DecisionContext<'a> {
         let count = members.len();
         let Some(member) = members.get_mut(member_id) else { return configured_ms };
 
+        // `holding` is `None` for a member that gets Kafka's behavior, with no held heartbeats and no short intervals.
+        // `is_own_client` means `vltava-client`, which always supports both.
         let holding = self.soft.options.holding(group_id, member.is_own_client);
         member.interval_ms = member.recent_change.interval_ms(self.now, holding, configured_ms, count);
         member.interval_ms

@@ -26,11 +26,11 @@ pub struct ConsumerGroupDescription {
     pub error: ErrorCode,
     /// The error message.
     pub error_message: Option<Str>,
-    /// Its state; `Dead` with an error.
+    /// Its state; `Dead` if the description has an error.
     pub state: ConsumerGroupState,
     /// Its epoch.
     pub epoch: i32,
-    /// The epoch of its target.
+    /// The group epoch for which its target assignment was computed.
     pub target_epoch: i32,
     /// The assignor that it uses.
     pub assignor: Str,
@@ -86,6 +86,8 @@ impl DecisionContext<'_> {
     }
 
     fn describe_consumer_group(&self, group_id: Str, group: &ConsumerGroup) -> ConsumerGroupDescription {
+        // The configured default applies only if no member prefers an assignor. Otherwise the one that most members
+        // prefer does. `soft` is the state that the coordinator keeps only in memory, including the groups' configs.
         let default_assignor = self.soft.options.of_group(&group_id).default_assignor().name();
         let members = group.members().map(|(id, member)| ConsumerMemberDescription {
             member_id: id.clone(),

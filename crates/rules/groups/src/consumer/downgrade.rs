@@ -53,6 +53,7 @@ impl DecisionContext<'_> {
     ) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
         self.become_classic(draft, Some(member_id))?;
+        // `open_group` gives the in-memory state of the classic group that was just created.
         self.open_group(&group_id).prepare_rebalance(reason, Some(member_id));
         Ok(())
     }
@@ -87,9 +88,18 @@ impl DecisionContext<'_> {
         if has_changed || !is_settled {
             group.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&change.id));
         }
-        let answer = group.group.join_response(&change.id);
+        // The join gets its response at once. If a rebalance has just begun, the member learns that from its SyncGroup.
+        let mut answer = group.group.join_response(&change.id);
+        let is_leader = answer.leader == change.id;
         // The leader skips the assignment, because the group already has one.
-        Ok(JoinAnswer { skip_assignment: command.supports_skipping_assignment, members: Vec::new(), ..answer })
+        if command.supports_skipping_assignment {
+            answer.skip_assignment = is_leader;
+        } else if is_leader {
+            // A client before version 9 cannot skip it. Without a leader's id, it acts as a follower.
+            answer.leader = Str::EMPTY;
+            answer.members.clear();
+        }
+        Ok(answer)
     }
 
     /// Rewrites the group as a classic one without this member, and creates its in-memory state.
@@ -122,7 +132,9 @@ impl DecisionContext<'_> {
         Ok(())
     }
 
-    /// The group as a classic one, and all protocols of its members, of which a `StoredGroup` has only the elected one.
+    /// Converts the group to a classic one, leaving out the member `without`. A `StoredGroup` is the form that the log
+    /// stores, which has only each member's metadata for the elected protocol. So this also returns all protocols of
+    /// the members, which later elections need.
     fn classic_form(
         &self,
         group: &ConsumerGroup,
@@ -142,8 +154,10 @@ impl DecisionContext<'_> {
             let protocols = &supported[*id];
             let metadata = protocols.iter().find(|(name, _)| *name == protocol_name);
             let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
-            // The assignment is encoded in the version of the member's subscription.
+            // The assignment is encoded in the version of the member's subscription, or in 0 if that cannot be parsed.
             let version = consumer_protocol::subscription(&metadata).map_or(0, |subscription| subscription.version);
+            // The member's target assignment has topic ids. `named_assignment` encodes it with the topic names that
+            // classic members expect, and omits deleted topics.
             let target = group.target(id).unwrap_or(&nothing);
             StoredMember {
                 member_id: (*id).clone(),
@@ -156,6 +170,7 @@ impl DecisionContext<'_> {
                 assignment: named_assignment(target, version, &self.soft.topics),
             }
         });
+        // A consumer group has no leader, so the first member becomes it.
         let stored = StoredGroup {
             generation: group.epoch,
             protocol_type: Some(Str::from_static(CONSUMER)),

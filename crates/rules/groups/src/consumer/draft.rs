@@ -16,8 +16,11 @@ use crate::{GroupRecord, RebalanceReason};
 #[derive(Clone)]
 pub(crate) struct Draft<'a> {
     pub(crate) id: Str,
+    /// The group as the ledger has it, or `None` if it does not exist yet.
     base: Option<&'a ConsumerGroup>,
+    /// The draft's own copy, which the first write makes.
     changed: Option<ConsumerGroup>,
+    /// What `group` returns while there is neither of the two above.
     empty: ConsumerGroup,
     pub(crate) records: Vec<GroupRecord>,
     /// Why the epoch was raised, and by which member. It becomes an event if the draft is committed.
@@ -27,7 +30,7 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// A group that exists, or a new one.
+    /// An unchanged draft of the group `id`. `base` is its stored state, or `None` for a new group.
     pub(crate) fn of(id: Str, base: Option<&'a ConsumerGroup>) -> Draft<'a> {
         Draft {
             id,
@@ -50,7 +53,7 @@ impl<'a> Draft<'a> {
         self.changed.as_ref().or(self.base).unwrap_or(&self.empty)
     }
 
-    /// Writes an entry.
+    /// Applies an entry to the draft's group, and adds its record.
     pub(crate) fn write(&mut self, entry: ConsumerEntry) {
         let base = self.base;
         // The first write copies the stored group.
@@ -58,14 +61,14 @@ impl<'a> Draft<'a> {
         self.write_beside(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
     }
 
-    /// Writes these entries in order.
     pub(crate) fn write_all(&mut self, entries: impl IntoIterator<Item = ConsumerEntry>) {
         for entry in entries {
             self.write(entry);
         }
     }
 
-    /// Writes a record about the classic group of the same id, which does not change the draft.
+    /// Adds a record without applying it to the draft's group. Other files use this for the record of the classic group
+    /// of the same id.
     pub(crate) fn write_beside(&mut self, record: GroupRecord) {
         self.bytes += record.estimated_bytes();
         self.records.push(record);

@@ -19,10 +19,12 @@ use super::regex::ResolvedRegex;
 use super::size;
 use super::state::ConsumerGroupState;
 
-/// A group. Copying and changing it is cheap for any number of members, because every decision does both.
+/// A group. Every decision copies and changes it, which is cheap for any number of members, because the clones of a
+/// `SharedMap` share their unchanged parts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroup {
     pub(crate) epoch: i32,
+    /// The hash of the subscribed topics at that epoch, which shows whether they have changed since.
     pub(crate) metadata_hash: i64,
     pub(crate) target_epoch: i32,
     /// When the target was computed, or the last member left; 0 for never, or long ago.
@@ -157,6 +159,7 @@ impl ConsumerGroup {
             ConsumerGroupState::Empty
         } else if self.epoch > self.target_epoch {
             ConsumerGroupState::Assigning
+        // A member is reconciled if it has reached this epoch and has its full target assignment.
         } else if self.members.values().all(|member| member.is_reconciled_to(self.target_epoch)) {
             ConsumerGroupState::Stable
         } else {
@@ -164,7 +167,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members prefer. In a tie, the first name wins.
+    /// The assignor that most members prefer. In a tie, the name that sorts first wins.
     pub(crate) fn preferred_assignor(&self) -> Option<&Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for assignor in self.members.values().filter_map(|member| member.assignor.as_ref()) {
@@ -179,7 +182,7 @@ impl ConsumerGroup {
         self.members.iter().all(|(id, member)| id.as_str() == member_id || member.is_classic())
     }
 
-    /// Whether a member with these classic protocols is compatible with the group.
+    /// Whether one of these protocols is supported by all classic members of the group.
     pub(crate) fn supports_protocols<'n>(&self, mut names: impl Iterator<Item = &'n Str>) -> bool {
         let classic: Vec<_> = self.members.values().filter_map(|member| member.classic.as_ref()).collect();
         names.any(|name| classic.iter().all(|member| member.protocols.iter().any(|(ours, _)| ours == name)))
@@ -260,8 +263,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Updates the counts of owners, subscriptions and memory after a change of a member.
-    /// `before` is `None` for a new member, and `after` for a removed one.
+    /// Updates what is derived from the members after a change of one: the memory estimates, the counts of owners and
+    /// subscribers, and the instance ids. `before` is `None` for a new member, and `after` for a removed one.
     fn recount(&mut self, id: &Str, before: Option<&ConsumerMember>, after: Option<&ConsumerMember>) {
         self.subscription_bytes += after.map_or(0, |member| size::of_member(id, member));
         self.subscription_bytes -= before.map_or(0, |member| size::of_member(id, member));
@@ -270,12 +273,14 @@ impl ConsumerGroup {
         self.pattern_readers += usize::from(after.and_then(ConsumerMember::pattern).is_some());
         self.pattern_readers -= usize::from(before.and_then(ConsumerMember::pattern).is_some());
 
+        // A missing member counts as one without partitions, topics or an instance id.
         let nobody = ConsumerMember::default();
         let before = before.unwrap_or(&nobody);
         let after = after.unwrap_or(&nobody);
         // A member owns ("holds") its assigned partitions, and those that it has not revoked yet.
         if before.assigned != after.assigned || before.revoking != after.revoking {
             for (topic, partition) in before.held() {
+                // `held_since` is `None` if the member does not own the partition.
                 if after.held_since(topic, partition).is_none() {
                     decrement(&mut self.owners, &(topic, partition));
                 }
@@ -296,7 +301,8 @@ impl ConsumerGroup {
             }
         }
 
-        // A static member that came back under another id may have taken the instance over.
+        // The entry stays if it names another member: a restarted static member has a new id, and may have taken the
+        // instance over already.
         if let Some(instance_id) = &before.instance_id
             && self.instances.get(instance_id.as_str()) == Some(id)
         {
@@ -307,7 +313,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The tombstones that delete the group. They include the partition metadata if an older broker wrote any.
+    /// The tombstones that delete the group. One for the partition metadata is always included, in case Kafka 4.0 has
+    /// written that entry.
     pub(crate) fn tombstones(&self) -> Vec<ConsumerEntry> {
         // The order is Kafka's: assignments, targets, members, and the group's own entry last.
         let members = || self.members.keys().cloned();

@@ -176,15 +176,16 @@ impl DecisionContext<'_> {
     }
 
     /// Handles the heartbeat of a member that joins or stays.
-    /// With `Ok`, the heartbeat has its response or is held. The caller responds to an error.
+    /// With `Ok`, the heartbeat has its response or is held. The caller responds to an error. `ticket` identifies the
+    /// request for its response.
     fn consumer_beat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) -> Result<(), Refusal> {
-        // The error is retriable, and the retry finds a new group when the deletion is complete.
+        // A deletion can take several writes. The error is retriable, and the retry finds no group after the last one.
         if self.soft.is_being_deleted(&command.group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
 
         let joins = command.member_epoch == JOINS;
-        // `is_upgraded` means that the draft converts a classic group of this id.
+        // Only a join may create the group. `is_upgraded` means that the draft converts a classic group of this id.
         let (mut draft, is_upgraded) = self.open_consumers(&command.group_id, joins)?;
         let options = self.soft.options.of_group(&draft.id).clone();
         let is_known = draft.group().member(&command.member_id).is_some();
@@ -201,6 +202,7 @@ impl DecisionContext<'_> {
         let has_subscription_changed = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
         let topics = self.soft.topics.clone();
         if has_subscription_changed {
+            // The new epoch starts a rebalance. The reason and the member are only for the broker's log.
             draft.bump_epoch(&topics, change.rebalance_reason(is_known), Some(&change.id));
         } else if draft.group().epoch == 0 {
             // A new group needs its first epoch even if its first member subscribes to nothing.
@@ -208,18 +210,21 @@ impl DecisionContext<'_> {
             draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, hash));
         }
 
-        // `retarget` computes a new target if one is due, and `reconcile` returns the member after its step toward it.
+        // `retarget` computes a new target if one is due. If it must wait, its result has the delay. `reconcile`
+        // returns the member after its next step toward the target.
         let target = self.retarget(&mut draft)?;
         let owned = command.owned.clone().map(collect);
         let after = self.reconcile(&mut draft, &change, has_subscription_changed, owned.as_ref())?;
 
         let group_id = draft.id.clone();
         let is_group_unchanged = !draft.has_changed();
+        // This fails, and changes nothing, if the records exceed the batch size or the memory limit.
         self.commit_draft(draft)?;
         if is_upgraded {
             self.remove_upgraded_group(&group_id);
         }
         if let Some(replaced) = &change.replaced {
+            // This cancels the replaced member's timers, and fails its held heartbeat with this code.
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
 
@@ -237,12 +242,14 @@ impl DecisionContext<'_> {
         // A full heartbeat alone is no change, because every member sends one to a new coordinator.
         let is_new_assignment = joins || assigned != partitions_of(&change.before.assigned);
 
+        // `live` is the member's in-memory state.
         let live = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
         // The viewer has the member's permissions, with which its pattern is resolved again when the topics change.
         live.viewer = after.pattern().is_some().then_some(command.viewer);
         live.is_own_client = command.is_own_client;
         if is_new_assignment || !is_group_unchanged {
-            // The member gets a short heartbeat interval for a while.
+            // A client that supports it gets a short heartbeat interval for a while, and so learns of further changes
+            // sooner.
             live.recent_change.note(self.now);
         }
 
@@ -263,6 +270,8 @@ impl DecisionContext<'_> {
         let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
         let sends_assignment = is_new_assignment || is_full || is_overdue;
 
+        // A heartbeat is held only if the member has nothing to learn or to do. In `UnreleasedPartitions` it only waits
+        // for other members to revoke partitions.
         let may_hold = is_confirmed
             && is_group_unchanged
             && !sends_assignment
@@ -326,7 +335,8 @@ impl DecisionContext<'_> {
         if !is_fresh || lacked_viewer {
             let mut resolved_draft = draft.clone();
             let has_other_matches = self.resolve_pattern(&mut resolved_draft, pattern, viewer);
-            // If more topics do not fit into memory, the pattern keeps its previous ones.
+            // If more topics do not fit into memory, the pattern keeps its previous ones. A new pattern has none to
+            // keep, so the later checks of the draft decide.
             if is_new_to_group || self.check_memory(&resolved_draft).is_ok() {
                 *draft = resolved_draft;
                 matches_changed = has_other_matches;
@@ -345,6 +355,7 @@ impl DecisionContext<'_> {
     pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) -> bool {
         let topics = resolve(pattern, &self.soft.topics, viewer);
         let matches_changed = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
+        // The record's version increases with each resolution of any pattern in the group.
         let version = draft.group().regexes().map(|(_, resolved)| resolved.version).max().unwrap_or(0) + 1;
         let resolved = ResolvedRegex { topics, version, timestamp: self.now.wall_ms };
         draft.write(ConsumerEntry::regex(pattern, &resolved));
@@ -361,9 +372,11 @@ impl DecisionContext<'_> {
     ) {
         let session = Timer::Session { group: group_id.clone(), member: change.id.clone() };
         self.soft.timers.schedule(session, self.now.after_ms(options.session_timeout_ms.into()));
+        // The member has switched to the consumer protocol, so its deadlines for JoinGroup and SyncGroup end.
         if change.before.is_classic() {
             self.cancel_classic_timers(group_id, &change.id);
         }
+        // This sets the deadline of a new revocation, or cancels it if the member has nothing to revoke.
         self.time_revocation(group_id, &change.id, &change.before, after);
     }
 
@@ -373,7 +386,8 @@ impl DecisionContext<'_> {
         let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return false };
         let Some(member) = members.get_mut(member_id.as_str()) else { return false };
         let Some(holding) = self.soft.options.holding(group_id, member.is_own_client) else { return false };
-        // The response must arrive within the interval that the member was given, and long before its session expires.
+        // The response must arrive within the interval that the member was given (`ms_within` leaves a margin for
+        // that), and long before its session expires.
         let hold_ms = holding.ms_within(member.interval_ms).min(options.session_timeout_ms / 3);
         if hold_ms <= 0 {
             return false;
@@ -433,7 +447,8 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
     }
 }
 
-/// The member that sent the heartbeat, or a new one. A static member is found by its instance id.
+/// The member that sent the heartbeat, or a new one. A static member is found by its instance id. If the instance
+/// joins with a new member id, the draft replaces its previous member.
 fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Change, Refusal> {
     let group = draft.group();
     let joins = command.member_epoch == JOINS;

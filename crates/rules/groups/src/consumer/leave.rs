@@ -1,9 +1,10 @@
 //! Removes members that leave, or that miss their session or rebalance timeout.
 //!
-//! If all remaining members use the classic protocol, the group becomes a classic one: see `downgrade.rs`.
+//! If one member is removed and all others use the classic protocol, the group may become classic (`downgrade.rs`).
 //!
 //! A `Draft` is a working copy of the group, whose changes take effect only with `commit_draft`. A *held heartbeat* is
 //! one whose response is delayed until the member's assignment changes or its time is up.
+//! `self.soft` is the state that the coordinator keeps only in memory, such as timers and topic metadata.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str};
@@ -23,7 +24,8 @@ impl DecisionContext<'_> {
     /// Handles a heartbeat with epoch -1, which leaves, or -2 (`AWAY`), with which a static member leaves temporarily.
     pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
         let joins = false;
-        // Only a join can upgrade a classic group, so the second value is always false.
+        // Only a join may create the group or upgrade a classic one. The second value reports an upgrade, so it is
+        // false.
         let (draft, _) = self.open_consumers(&command.group_id, joins)?;
         let group = draft.group();
         let member_id = match &command.instance_id {
@@ -44,6 +46,7 @@ impl DecisionContext<'_> {
             member_epoch: command.member_epoch,
             ..ConsumerHeartbeatAnswer::refused(ErrorCode::None.into())
         };
+        // The caller has rejected `AWAY` from a member without an instance id.
         if command.member_epoch == AWAY {
             self.leave_temporarily(draft, &member_id)?;
         } else {
@@ -64,14 +67,17 @@ impl DecisionContext<'_> {
         let group_id = draft.id.clone();
         self.commit_draft(draft)?;
         self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
-        // Its held heartbeat gets its response, and the other members get the partitions that it has released.
+        // Its held heartbeat gets its response, and the other members get the partitions that it has released. The
+        // group epoch stays, so no new target is due.
         self.release_consumer(&group_id, member_id);
         let has_changed = true;
         self.expect_target(&group_id, Target::Current, has_changed);
         Ok(())
     }
 
-    /// Takes members out of the group. Their held heartbeats fail with UNKNOWN_MEMBER_ID.
+    /// Takes members out of the group, and starts a rebalance for the others. The held heartbeats of the removed
+    /// members fail with UNKNOWN_MEMBER_ID. Fails without any effect if the records exceed the batch size or the memory
+    /// limit.
     pub(super) fn remove_consumers(
         &mut self,
         mut draft: Draft<'_>,
@@ -79,6 +85,7 @@ impl DecisionContext<'_> {
         reason: RebalanceReason,
     ) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
+        // The group becomes classic if all other members use that protocol, and the migration policy allows it.
         if let [member_id] = member_ids
             && self.may_downgrade_without(draft.group(), member_id)
         {
@@ -88,7 +95,8 @@ impl DecisionContext<'_> {
         for member_id in member_ids {
             let pattern = draft.group().member(member_id).and_then(|member| member.pattern().cloned());
             draft.write_all(ConsumerEntry::member_tombstones(member_id));
-            // The stored matches of a pattern are deleted with its last subscriber.
+            // The group stores the topics that each subscribed regex matches. A tombstone deletes that entry with the
+            // regex's last subscriber. The draft already lacks this member.
             if let Some(pattern) = pattern
                 && draft.group().subscribers_of(&pattern) == 0
             {
@@ -97,15 +105,19 @@ impl DecisionContext<'_> {
         }
 
         let topics = self.soft.topics.clone();
+        // The new epoch is stored with a hash of the subscribed topics' metadata. The reason and the member only go
+        // into the broker's log.
         draft.bump_epoch(&topics, reason, member_ids.first());
-        // This computes the new target assignment, unless the assignment interval delays it.
+        // This computes the new target assignment, unless the minimum interval between two assignments delays it. The
+        // result says whether it is delayed, and for how long.
         let target = self.retarget(&mut draft)?;
 
         self.commit_draft(draft)?;
         for member_id in member_ids {
             self.forget_consumer(&group_id, member_id, ErrorCode::UnknownMemberId);
         }
-        // This schedules a delayed target, and the responses to the other members' held heartbeats.
+        // This sets the group's timer for a delayed target. With `has_changed`, the timer fires at once if other
+        // members have held heartbeats, because their assignments may have changed.
         let has_changed = true;
         self.expect_target(&group_id, target, has_changed);
         Ok(())

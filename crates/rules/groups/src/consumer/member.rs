@@ -85,11 +85,11 @@ pub struct ConsumerMember {
     pub classic: Option<ClassicMember>,
     /// The epoch of the assignment it has.
     pub epoch: i32,
-    /// The epoch before.
+    /// Its previous epoch.
     pub previous_epoch: i32,
     /// Its progress toward its target.
     pub state: MemberState,
-    /// Its assigned partitions.
+    /// Its assigned partitions, by topic id and number, each with the member epoch in which it was assigned.
     pub assigned: HeldPartitions,
     /// The partitions that it must revoke.
     pub revoking: HeldPartitions,
@@ -142,7 +142,8 @@ impl ConsumerMember {
         assigned.chain(revoking.map(|(topic, partition, _)| (topic, partition)))
     }
 
-    /// The value of its metadata record.
+    /// The value of its metadata record in `__consumer_offsets`. Its epochs and partitions are in a separate record,
+    /// which `assignment_value` builds.
     pub(crate) fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
         ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),

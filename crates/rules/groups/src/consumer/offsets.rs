@@ -24,11 +24,13 @@ impl HeldSince {
 }
 
 impl ConsumerGroup {
-    /// Checks a commit. `Some` limits it to the partitions that the member has owned since the commit's epoch.
+    /// Checks a commit. `Ok(None)` allows all its partitions, and `Some` only those that the member has owned since the
+    /// commit's epoch.
     pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<HeldSince>, ErrorCode> {
         // In this protocol, a commit's generation is the member epoch.
         let epoch = command.generation;
-        // A client that is no member, such as an administrator, may commit while the group is empty.
+        // A client that is no member, such as an administrator, sends a negative epoch. It may commit while the group
+        // is empty, because it then overwrites no member's progress.
         if epoch < 0 && self.is_empty() {
             return Ok(None);
         }
@@ -39,8 +41,10 @@ impl ConsumerGroup {
         }
 
         let member = self.member(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        // `reports_missing_group` means OffsetCommit 9 or later. Older versions do not support STALE_MEMBER_EPOCH, so
+        // only a classic member, which uses JoinGroup and SyncGroup, may send them. A transactional commit comes in
+        // TxnOffsetCommit, to which this version does not apply.
         if !is_transactional && !member.is_classic() && !command.reports_missing_group {
-            // The versions that report a missing group are also those that support STALE_MEMBER_EPOCH.
             return Err(ErrorCode::UnsupportedVersion);
         }
         match epoch.cmp(&member.epoch) {

@@ -32,7 +32,7 @@ pub(crate) struct Step<'a> {
     pub(crate) subscribed: &'a BTreeSet<Uuid>,
     /// Its subscription has just changed.
     pub(crate) has_subscription_changed: bool,
-    /// The partitions that it reports as owned; `None` if it reports none.
+    /// The partitions that it reports as owned; `None` if its heartbeat omits them.
     pub(crate) owned: Option<&'a Partitions>,
 }
 
@@ -93,7 +93,8 @@ impl Step<'_> {
         next
     }
 
-    /// The next step towards the target, from this epoch.
+    /// The next step toward the target. The member gets `epoch` if it must first revoke partitions, and otherwise the
+    /// target's epoch.
     fn next(&self, member: &ConsumerMember, epoch: i32) -> ConsumerMember {
         let is_wanted = |topic, partition| self.subscribed.contains(&topic) && contains(self.target, topic, partition);
         let mut assigned = HeldPartitions::new();
@@ -104,7 +105,9 @@ impl Step<'_> {
             destination.entry(topic).or_default().insert(partition, since);
         }
 
-        // A member that may still own unwanted partitions must revoke them before it gets new ones.
+        // A member that may still own unwanted partitions must revoke them before it gets new ones. If its heartbeat
+        // shows that it owns none of them, they are dropped without a revocation. `advance_to` also overwrites the
+        // member's previous epoch, so it is called only for a change.
         let mut next = member.clone();
         if !revoking.is_empty() && self.owns_any(&revoking) {
             if epoch != next.epoch {
@@ -123,8 +126,9 @@ impl Step<'_> {
                 if holds(&member.assigned, topic, partition) {
                     continue;
                 }
-                // A partition that this member itself was revoking has no other owner.
-                // `canary::planted` enables a deliberate bug, and is true only in tests.
+                // `is_held` is true if any member owns the partition. That includes this member, which need not wait
+                // for a partition that it was revoking itself. `canary::planted` enables a deliberate bug, and is true
+                // only in tests.
                 let is_held = self.group.is_held(topic, partition) && !canary::planted("assignment-before-revocation");
                 if is_held && !holds(&member.revoking, topic, partition) {
                     is_waiting = true;

@@ -40,9 +40,9 @@ pub enum ConsumerEntry {
     Regex(Str, Option<ConsumerGroupRegularExpressionValue>),
 }
 
-/// The size of a topic in a list, without its partitions.
+/// The estimated bytes of a topic in a list, without its partitions.
 const TOPIC_BYTES: usize = 24;
-/// The size of a partition with its epoch.
+/// The estimated bytes of a partition with its epoch.
 const PARTITION_BYTES: usize = 10;
 
 impl ConsumerEntry {
@@ -101,7 +101,7 @@ impl ConsumerEntry {
         }
     }
 
-    /// The tombstones that delete a member.
+    /// The tombstones that delete a member, in the order that Kafka's replay requires.
     pub(crate) fn member_tombstones(member_id: &Str) -> [ConsumerEntry; 3] {
         [
             ConsumerEntry::Assignment(member_id.clone(), None),
@@ -110,14 +110,16 @@ impl ConsumerEntry {
         ]
     }
 
-    /// Its estimated size, without the frame of a record.
+    /// An upper estimate of its encoded size, with which the coordinator keeps a write within the batch limit. The
+    /// caller adds the group id and a fixed size for each record.
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {
-            // These have a small fixed size, which the estimate for the frame covers.
+            // These have only a few numbers, which the caller's fixed size covers.
             ConsumerEntry::Group(_) | ConsumerEntry::TargetEpoch(_) => 0,
             ConsumerEntry::PartitionMetadata(value) => {
                 let mut bytes = 0;
                 for topic in value.iter().flat_map(|value| &value.topics) {
+                    // Each partition's entry is estimated to be as large as a topic's.
                     bytes += TOPIC_BYTES + topic.topic_name.len() + topic.partition_metadata.len() * TOPIC_BYTES;
                 }
                 bytes
@@ -143,7 +145,7 @@ impl ConsumerEntry {
     }
 }
 
-/// The size of a topic with these partitions.
+/// The estimated size of a topic with these partitions.
 fn partitions_bytes(partitions: &[i32]) -> usize {
     TOPIC_BYTES + partitions.len() * PARTITION_BYTES
 }

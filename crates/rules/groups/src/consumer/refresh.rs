@@ -32,6 +32,7 @@ struct MemberUpdate {
 impl DecisionContext<'_> {
     /// These topics were created, extended or deleted. Schedules the reconciliation of the groups that may read them.
     pub(crate) fn topics_changed(&mut self, ticket: Ticket, names: &[Str]) {
+        // `durable` is the state that the log stores, and `soft` is the state that is only in memory.
         let durable = self.durable;
         for (group_id, group) in &durable.consumers {
             let has_patterns = group.regexes().next().is_some();
@@ -45,6 +46,7 @@ impl DecisionContext<'_> {
     }
 
     /// Updates the group's epoch and target, and responds to the held heartbeats that this affects.
+    /// It runs when the group's `Timer::Consumers` fires.
     pub(crate) fn reconcile_consumers(&mut self, group_id: &Str) {
         // A group is stale if its topics may have changed.
         let is_stale = self.soft.stale_groups.remove(group_id.as_str());
@@ -59,11 +61,14 @@ impl DecisionContext<'_> {
             // This raises the group epoch if the subscribed topics have changed.
             draft.follow_topics(&topics);
         }
-        // No request can be rejected here. If the target does not fit into memory, the members keep their assignments.
+        // `retarget` computes the target unless the assignment interval, the minimum time between two computations,
+        // delays it. That gives `DueInMs`. If the target does not fit into memory, there is no request to reject: the
+        // members keep their assignments, and `Target::Current` schedules no retry.
         let target = self.retarget(&mut draft).unwrap_or(Target::Current);
         let (updates, is_complete) = self.reconcile_held_members(&mut draft);
         let has_changed = draft.has_changed();
 
+        // The commit fails, and changes nothing, if the records exceed the batch size or the memory limit.
         if self.commit_draft(draft).is_err() {
             // Heartbeats retry the target by themselves, but the topic change is not reported again.
             if is_stale {
@@ -79,7 +84,7 @@ impl DecisionContext<'_> {
         }
 
         let timer = Timer::Consumers(group_id.clone());
-        // Other members may be waiting for the partitions that were just released.
+        // Another pass follows at once if the batch limit has cut this one short, or if it has changed any member.
         if !is_complete || (has_changed && !updates.is_empty()) {
             self.soft.timers.schedule(timer, self.now.monotonic);
         } else if let Target::DueInMs(ms) = target {
@@ -121,9 +126,12 @@ impl DecisionContext<'_> {
             let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
             let Some(before) = waiting.cloned() else { continue };
             let change = Change::begin(member_id.clone(), before);
+            // A held heartbeat reports nothing new, so the step takes the subscription and the owned partitions as
+            // unchanged.
             let has_subscription_changed = false;
             let owned = None;
-            // A member in an unknown state cannot be held. It gets the error at its next heartbeat.
+            // The step fails only for a member in a state that a newer version has written. That member gets the error
+            // at its next heartbeat.
             let Ok(after) = self.reconcile(draft, &change, has_subscription_changed, owned) else { continue };
             if after != change.before {
                 updates.push(MemberUpdate { member_id: member_id.clone(), before: change.before, after });

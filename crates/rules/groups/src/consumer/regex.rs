@@ -69,7 +69,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
     }
-    // That flag would turn the Unicode classes on again.
+    // The flag `u` would turn on the Unicode classes, which `build` turns off.
     if asks_for_unicode(pattern) {
         return Err("the flag u is not supported".to_owned());
     }
@@ -78,9 +78,12 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     build(&format!("^(?:{pattern})$"))
 }
 
-/// Is `u` among the flags of a group? With the flag `x`, blanks and comments may follow its bracket.
+/// Whether `u` is among the flags of a group, as in `(?u)` or `(?iu:a)`. The pattern is not parsed, so the check errs
+/// towards true: it also finds `(?-u)`, and such text in a character class or after an escaped parenthesis.
 fn asks_for_unicode(pattern: &str) -> bool {
     for (question_mark, _) in pattern.match_indices('?') {
+        // With the flag `x`, white space and comments may stand between the parenthesis and the question mark. A
+        // comment ends with a line break, which is white space too.
         let opens_group = pattern[..question_mark].ends_with(|last: char| last == '(' || last.is_whitespace());
         if !opens_group {
             continue;

@@ -1,4 +1,6 @@
 //! Estimates the memory of the members of a group of the consumer protocol: their metadata and their assignments.
+//!
+//! A member's *target* is its part of the target assignment: the partitions that it owns once the rebalance is over.
 
 use types::Str;
 
@@ -19,9 +21,11 @@ const WANTED_BYTES: usize = 8;
 /// A topic for each member that reads it by a pattern, while a target is computed.
 pub(super) const MATCHED_BYTES: usize = 24;
 
-/// The memory of a member's metadata.
+/// The estimated bytes of a member's metadata. Its partitions are counted by `of_held` and `of_target`.
 pub(super) fn of_member(id: &Str, member: &ConsumerMember) -> usize {
     let text = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
+    // Only a member that uses the classic protocol has these: the protocols of its JoinGroup request, each with its
+    // name and its encoded subscription.
     let protocols = member.classic.iter().flat_map(|classic| &classic.protocols);
     MEMBER_BYTES
         + id.len()

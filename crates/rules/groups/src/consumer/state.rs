@@ -13,7 +13,7 @@ pub enum ConsumerGroupState {
     Reconciling,
     /// Every member has its assignment.
     Stable,
-    /// There is no such group: said in responses only.
+    /// The group does not exist. This state appears only in responses.
     Dead,
 }
 

@@ -52,19 +52,21 @@ impl Draft<'_> {
         }
     }
 
-    /// Computes the target for the group's epoch, unless the assignment interval delays it. An empty group gets an
-    /// empty target. Its timestamp records when the group became empty, which starts the retention of its offsets.
+    /// Computes the target for the group's epoch, unless the assignment interval delays it. The caller has checked that
+    /// the present target is for an older epoch. `wall_ms` is the time now, and becomes the target's timestamp.
     pub(super) fn update_target(&mut self, topics: &Topics, options: &ConsumerOptions, wall_ms: i64) -> Target {
         let group = self.group();
         let since_ms = wall_ms.saturating_sub(group.target_timestamp);
         // A clock that was set back must not keep a group waiting.
-        // A timestamp of zero means that no target was computed recently.
+        // A timestamp of zero means that the last target was computed long ago, or never.
         let is_recent = group.target_timestamp != 0 && (0..options.assignment_interval_ms.into()).contains(&since_ms);
-        // The first target is never delayed.
+        // A group whose members have no targets yet is never delayed. Nor is an empty one: the timestamp of its empty
+        // target records when it became empty, which starts the retention of its offsets.
         if is_recent && !group.is_empty() && group.has_targets() {
             return Target::DueInMs(i64::from(options.assignment_interval_ms) - since_ms);
         }
 
+        // The preferred assignor is the one that most members request. The default is the first that is configured.
         let preferred = group.preferred_assignor().and_then(|name| Assignor::named(name));
         let assignor = preferred.unwrap_or_else(|| options.default_assignor());
         let targets = assignor.assign(&spec_of(group, topics));
@@ -108,7 +110,7 @@ fn spec_of(group: &ConsumerGroup, topics: &Topics) -> AssignmentSpec {
     spec
 }
 
-/// Removes the topics and partitions that no longer exist.
+/// Removes the topics and partitions that `counts` lacks. They no longer exist, or no member subscribes to them.
 fn retain_existing(target: &mut Partitions, counts: &BTreeMap<Uuid, i32>) {
     target.retain(|topic, numbers| {
         let count = counts.get(topic).copied().unwrap_or(0);

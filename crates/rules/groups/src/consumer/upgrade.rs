@@ -3,7 +3,9 @@
 //! The members keep their assignments, and use the classic protocol until each is restarted. The generation continues
 //! as the epoch. Members with a waiting join or sync must rejoin.
 //!
-//! A `Draft` is a working copy of the new group. Its records take effect only when the caller commits it.
+//! A `Draft` is a working copy of the new group. Its records take effect only when the caller commits it. `soft` is the
+//! coordinator's in-memory state, which has the classic groups. A *target* is the assignment that the coordinator wants
+//! the members to reach. It is computed again when its epoch is behind the group's.
 
 use types::{ErrorCode, Str};
 
@@ -19,14 +21,17 @@ use crate::coordinator::DecisionContext;
 use crate::{Answer, GroupRecord, JoinAnswer, SyncAnswer};
 
 impl DecisionContext<'_> {
-    /// Rewrites the classic group as a group of the consumer protocol.
+    /// Rewrites the classic group as a group of the consumer protocol. After an error, the caller discards `draft`.
     pub(super) fn upgrade(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
+        // The error code and the messages are those of Apache Kafka.
         let refused = |reason: &str| {
             let message = format!("Cannot upgrade classic group {group_id} to consumer group because {reason}.");
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         };
 
+        // The tombstone deletes the classic group's record. `write_beside` adds it without applying it to the new
+        // group.
         draft.write_beside(GroupRecord::group_tombstone(&group_id));
         // A classic group without members is only deleted, whatever the migration policy is.
         let live = self.soft.groups.get(group_id.as_str());
@@ -50,8 +55,10 @@ impl DecisionContext<'_> {
         for (id, member) in &members {
             draft.write(ConsumerEntry::member(id, member));
         }
+        // The hash of the subscribed topics' metadata is stored with the epoch, so that a later change is detected.
         let hash = self.soft.topics.hash_of(&draft.group().subscribed_topics());
-        // An unfinished rebalance must still happen, so a new target follows.
+        // An unfinished rebalance must still happen. So the group's epoch then passes the target's, which is the
+        // generation.
         let epoch =
             if live.state() == GroupState::Stable { live.generation } else { live.generation.saturating_add(1) };
         draft.write(ConsumerEntry::epoch(epoch, hash));
@@ -59,7 +66,8 @@ impl DecisionContext<'_> {
         for (id, member) in &members {
             draft.write(ConsumerEntry::target(id, &partitions_of(&member.assigned)));
         }
-        // With this timestamp, the assignment interval does not delay the next target.
+        // This is the time at which the target was computed. With 0, the minimum interval between two assignments does
+        // not delay the next target.
         let long_ago_ms = 0;
         draft.write(ConsumerEntry::target_epoch(live.generation, long_ago_ms));
         for (id, member) in &members {
@@ -82,6 +90,7 @@ impl DecisionContext<'_> {
                     Answer::Join(JoinAnswer::refused(ErrorCode::RebalanceInProgress, joining.member_id))
                 }
                 Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(ErrorCode::RebalanceInProgress)),
+                // The only other waiting request is a heartbeat whose response was being delayed.
                 _ => Answer::Heartbeat(ErrorCode::RebalanceInProgress),
             };
             self.answer(ticket, response);

@@ -1,6 +1,7 @@
 //! `ByPartition`: a map by group, topic and partition.
 //!
-//! Names are copied into their own buffers, and are removed with their last partition.
+//! Names are copied into their own buffers, so that they keep no request's buffer alive. They are removed with their
+//! last partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ pub(crate) type Topics<T> = BTreeMap<Str, BTreeMap<i32, T>>;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ByPartition<T> {
     groups: BTreeMap<Str, Topics<T>>,
-    /// An index of the pairs of topic and group.
+    /// The pairs of topic and group that have values, so that `of_topic` need not visit every group.
     readers: BTreeSet<(Str, Str)>,
     len: usize,
     bytes: usize,

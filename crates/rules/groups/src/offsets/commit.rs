@@ -72,9 +72,9 @@ pub struct CommitPartition {
 }
 
 impl CommitPartition {
-    /// As the leader epoch, this is stored as -1 and sets [`OffsetAndMetadata::is_local`].
+    /// Marks a member's commit without a leader epoch to a mirrored topic. It sets [`OffsetAndMetadata::is_local`].
     pub const LOCAL: LeaderEpoch = LeaderEpoch::MIN;
-    /// The same, and it sets [`OffsetAndMetadata::is_reset`].
+    /// The same for a client outside the group. It also sets [`OffsetAndMetadata::is_reset`].
     pub const RESET: LeaderEpoch = LeaderEpoch::MIN + 1;
 }
 
@@ -128,6 +128,7 @@ impl DecisionContext<'_> {
 
         // An error of the whole request replaces the result of every partition, and no record is written.
         let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
+        // `check_size` fails if the records do not fit into one batch of the offsets topic.
         let refusal = match checked {
             Ok(_) if self.check_size(&command.group_id, &records).is_err() => Some(ErrorCode::InvalidCommitOffsetSize),
             Ok(_) if !self.has_memory_for(&command, &records, size) => {
@@ -145,10 +146,11 @@ impl DecisionContext<'_> {
         self.answer(ticket, Answer::CommitOffsets(topics));
     }
 
-    /// Whether these offsets fit into the memory limit. One that replaces an offset and has no longer metadata needs no
-    /// memory, except while its transaction is open. New offsets have a lower limit, which reserves memory for that.
+    /// Whether these offsets fit into the memory limit. Near the limit, a commit is accepted only if each offset
+    /// replaces one and its metadata does not grow. That needs no memory, except in a transaction, which keeps both
+    /// offsets until it ends. `size` is the estimated size of the records.
     fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
-        // In the worst case, each offset creates a new group and a new topic in the map.
+        // In the worst case, each offset adds a group, a topic and a partition to the map: `MAX_ENTRY_BYTES` in all.
         let worst_case = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
         let limit = self.soft.options.max_offset_bytes;
         // `for_newcomers` is seven eighths of the limit.
@@ -167,10 +169,9 @@ impl DecisionContext<'_> {
         records.iter().all(replaces_without_growth) && (command.transaction.is_none() || worst_case <= limit)
     }
 
-    /// Checks a commit. A commit also shows that its member is alive, and must not wait behind the member's held
-    /// heartbeat.
-    /// That is a heartbeat whose response the coordinator is delaying. `Some` limits the commit to certain partitions,
-    /// because its member epoch is old.
+    /// Checks a commit. `Some` limits it to certain partitions, because its member epoch is old. If the coordinator is
+    /// delaying the response to the member's heartbeat (a *held* heartbeat), it responds now, so that the commit does
+    /// not wait behind it.
     fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Owned>, ErrorCode> {
         if command.transaction.is_some() && command.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
@@ -204,6 +205,7 @@ impl DecisionContext<'_> {
         // Only a group with members or joining clients has in-memory state.
         let Some(mut group) = self.live_group(&command.group_id) else { return self.check_empty_commit(command) };
         let state = group.group.state();
+        // A client that is no member, such as an admin tool, may commit while the group is empty.
         if command.generation < 0 && state == GroupState::Empty {
             return Ok(());
         }
@@ -213,6 +215,7 @@ impl DecisionContext<'_> {
             // Old producers commit in transactions without a member id.
             return if is_transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
         }
+        // The member must exist, and a static member must be the current one for its instance id.
         group.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
         // `canary::planted` enables a deliberate bug, and is true only in tests.
         if command.generation != group.group.generation && !types::canary::planted("stale-commit-taken") {
@@ -223,6 +226,8 @@ impl DecisionContext<'_> {
             return Ok(());
         }
 
+        // If the coordinator is delaying the response to this member's heartbeat, it sends it now, so that the commit's
+        // response does not wait behind it.
         group.complete_held_heartbeat(&command.member_id, ErrorCode::None);
         // The member has the new generation, but not its assignment yet.
         if state == GroupState::CompletingRebalance {
@@ -232,7 +237,7 @@ impl DecisionContext<'_> {
         Ok(())
     }
 
-    /// The same for a group without members, or one that does not exist.
+    /// Checks a commit to a classic group without members, or to a group that does not exist.
     fn check_empty_commit(&self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let exists = self.has_group(&command.group_id);
         // A commit without a generation comes from a client that is no member, and may create the group.

@@ -51,11 +51,13 @@ impl DecisionContext<'_> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        // Groups of the consumer protocol always report their subscriptions.
+        // `soft` is the in-memory state, and `durable` is the state that the log has.
+        // `soft.groups` has only live classic groups. Consumer and streams groups know their topics, so they pass.
         match self.soft.groups.get(group_id.as_str()) {
             Some(group) if group.state() != GroupState::Empty && !group.uses_consumer_protocol() => {
                 Err(ErrorCode::NonEmptyGroup)
             }
+            // An idle classic group exists only in the log, and passes too. A share group has no committed offsets.
             None if !self.has_group(group_id) || self.share_group(group_id).is_some() => {
                 Err(ErrorCode::GroupIdNotFound)
             }
@@ -63,11 +65,12 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// One tombstone for each offset, however often it is named.
-    /// Deletes the named offsets, except in topics that the group reads. Fails as a whole if the tombstones do not fit
-    /// into one batch.
+    /// Deletes the named offsets, except in topics that the group reads. An offset gets one tombstone, however often it
+    /// is named. Fails as a whole if the tombstones do not fit into one batch.
     fn delete_unread(&mut self, command: &DeleteOffsets) -> Result<Vec<DeletedOffsets>, ErrorCode> {
         let group_id = &command.group_id;
+        // A group id belongs to at most one of the three kinds of group below. `read_among` returns the named topics
+        // that a classic group's members read, or all of them if a subscription cannot be parsed.
         let named = command.topics.iter().map(|(name, _)| name);
         let classic = self.soft.groups.get(group_id.as_str());
         let read_by_classic = classic.map(|group| group.read_among(named)).unwrap_or_default();
@@ -103,6 +106,7 @@ impl DecisionContext<'_> {
         let tombstone = |(name, partition)| GroupRecord::offset_tombstone(group_id, name, partition);
         let records: Vec<GroupRecord> = to_delete.into_iter().map(tombstone).collect();
         self.check_size(group_id, &records).map_err(|refusal| refusal.code)?;
+        // `out` collects the records that the coordinator appends to `__consumer_offsets`.
         self.out.records.extend(records);
         Ok(topics)
     }

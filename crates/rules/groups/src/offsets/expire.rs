@@ -4,14 +4,16 @@
 //! |---|---|
 //! | only commits, never had members | it was committed |
 //! | empty, of any protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
-//! | stable, consumers; streams | it was committed, if no member reads its topic now |
+//! | stable classic group of consumers | it was committed, if no member reads its topic now |
+//! | consumer or streams group with members | it was committed, if no member reads its topic now |
 //! | all others | never |
 //!
-//! An offset that was committed with an expiry time expires at that time. An offset with a pending transactional commit
-//! does not expire.
+//! For an offset that was committed with an expiry time, that time replaces the end of the retention. An offset with a
+//! pending transactional commit (`durable.pending`) does not expire, and its group stays.
 //!
 //! A *decision* is the handling of one request or timeout. Its records are appended as one batch, which a `WriteBudget`
-//! limits. A classic group is *live* while it has in-memory state, which a group with members always has.
+//! limits. `durable` is the state that the log describes, without the records of the current decision. A classic group
+//! is *live* while it has in-memory (`soft`) state, which a group with members always has.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +90,7 @@ impl DecisionContext<'_> {
         true
     }
 
-    /// The same for groups of the consumer protocol.
+    /// Searches the groups of the consumer protocol (KIP-848). Returns false if the decision is full before the end.
     fn expire_consumers(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
         let durable = self.durable;
         for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed) {
@@ -96,6 +98,8 @@ impl DecisionContext<'_> {
             // An empty group's last target assignment was computed when its last member left.
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
             let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
+            // The group must be empty both before this decision (`group`) and with the changes made in it
+            // (`has_consumers`).
             let removes_group = all_expired
                 && !durable.pending.has_group(group_id)
                 && !self.has_consumers(group_id)
@@ -108,6 +112,7 @@ impl DecisionContext<'_> {
                 return false;
             }
             if removes_group {
+                // Drops the group's in-memory state, and hides the group from the rest of this decision.
                 self.forget_consumer_group(group_id);
             }
         }
@@ -166,6 +171,8 @@ impl DecisionContext<'_> {
             None => since_of_stored(stored),
         };
         let committed = self.durable.offsets.group(group_id).into_iter().flatten().map(|(topic, _)| topic);
+        // The topics with offsets to which a member subscribes. If a subscription cannot be parsed, that is all of
+        // them.
         let read = live.map(|group| group.read_among(committed)).unwrap_or_default();
         let is_read = |topic: &str| read.contains(topic.as_bytes());
 

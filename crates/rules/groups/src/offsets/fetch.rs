@@ -27,9 +27,9 @@ pub struct FetchGroup {
     pub group_id: Str,
     /// The requesting member, if the request names one.
     pub member_id: Option<Str>,
-    /// The epoch that it is in, or -1.
+    /// The member's epoch, or -1.
     pub member_epoch: i32,
-    /// Which offsets; `None` for all there are.
+    /// The requested topics; `None` for all of the group's offsets.
     pub topics: Option<Vec<FetchTopic>>,
 }
 
@@ -138,7 +138,7 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// The offsets of the requested partitions. `committed` has all offsets of the group.
+    /// The offsets of the requested partitions. `committed` has all offsets of the group, or is `None` if it has none.
     fn fetch_topic(
         &self,
         group_id: &Str,
@@ -150,6 +150,7 @@ impl DecisionContext<'_> {
         // An offset counts only for the topic that it was committed for, not for a later one of the same name.
         let topic_id = if topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
         let partitions = topic.partitions.iter().map(|&partition| {
+            // `pending` has the offsets of open transactions, which may yet replace the committed one.
             if require_stable && self.durable.pending.is_open(group_id, &topic.name, partition) {
                 return FetchedPartition::none(partition, ErrorCode::UnstableOffsetCommit);
             }
@@ -183,14 +184,14 @@ impl DecisionContext<'_> {
         fetched
     }
 
-    /// The id of the topic that has this name now, or zero. A node that was killed right after a deletion still has
-    /// offsets of the earlier topic.
+    /// The id of the topic that currently has this name, or zero. The offsets of an earlier topic of that name can
+    /// remain if a broker was killed right after the deletion.
     pub(super) fn present_id(&self, name: &str) -> Uuid {
         self.soft.topics.topic(name).map_or(Uuid::ZERO, |topic| topic.id)
     }
 }
 
-/// Where one side does not know the id, the name decides.
+/// Compares the topic ids of two topics with the same name. A zero id is unknown, and matches any id.
 pub(crate) fn is_same_topic(committed: Uuid, asked: Uuid) -> bool {
     committed.is_zero() || asked.is_zero() || committed == asked
 }

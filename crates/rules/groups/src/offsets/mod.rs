@@ -43,6 +43,7 @@ pub struct OffsetAndMetadata {
     /// The topic it was committed for, if that was known; zero if not.
     pub topic_id: Uuid,
     /// A client committed it without a leader epoch while the topic was mirrored. Not stored with an expiry time.
+    /// The flag tells it from an offset that the mirror has copied from the source cluster.
     pub is_local: bool,
     /// That client was no member of the group, so the commit counts as an operator's reset.
     pub is_reset: bool,
@@ -51,13 +52,15 @@ pub struct OffsetAndMetadata {
 }
 
 impl OffsetAndMetadata {
-    /// The offset in a record. `order` is the record's sequence number.
+    /// The offset in a record of `__consumer_offsets`. `order` is the record's sequence number.
     pub(crate) fn from_value(value: &OffsetCommitValue, order: u64) -> OffsetAndMetadata {
-        // This tagged field is Vltava's own, and marks a commit to a mirrored topic.
+        // This tagged field is Vltava's own. It marks a client's commit to a topic that a mirror was copying from
+        // another cluster. Only the presence of its `is_reset` matters.
         let local = value.local_commit();
         OffsetAndMetadata {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
+            // `detached` copies the text, so that it does not keep the record's whole buffer in memory.
             metadata: if value.metadata.is_empty() { Str::EMPTY } else { value.metadata.detached() },
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),

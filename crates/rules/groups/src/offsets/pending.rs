@@ -17,6 +17,7 @@ pub(crate) struct PendingOffsets {
     open: ByPartition<BTreeSet<i64>>,
 }
 
+// `ByPartition` counts the memory of the strings in its values. A set of producer ids has none.
 impl WithText for BTreeSet<i64> {
     fn text_bytes(&self) -> usize {
         0
@@ -34,6 +35,7 @@ impl PendingOffsets {
         offset: OffsetAndMetadata,
     ) {
         let offsets = self.by_producer.entry(producer).or_default();
+        // The insertion may replace an earlier offset, so the producer's size leaves the total and is added again.
         self.bytes -= offsets.bytes();
         offsets.insert(group, topic, partition, offset);
         self.bytes += offsets.bytes();
@@ -53,6 +55,11 @@ impl PendingOffsets {
     /// Is an offset of this partition pending?
     pub(crate) fn is_open(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.open.get(group, topic, partition).is_some()
+    }
+
+    /// The offset of this partition in a producer's open transaction.
+    pub(crate) fn get(&self, producer: i64, group: &str, topic: &str, partition: i32) -> Option<&OffsetAndMetadata> {
+        self.by_producer.get(&producer)?.get(group, topic, partition)
     }
 
     /// Is any offset of this group pending?

@@ -1,7 +1,7 @@
 //! Removes the committed offsets of a deleted topic from every group.
 //!
 //! A *decision* is the handling of one request or timeout. Its records are appended as one batch, which a `WriteBudget`
-//! limits.
+//! limits. In a decision, `durable` is the state replayed from the log, and `soft` is the state kept only in memory.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str, Uuid};
@@ -21,8 +21,8 @@ pub struct DeletedTopic {
 }
 
 impl DecisionContext<'_> {
-    /// Queues the removal of the topics' offsets. If the queue is full, the offsets of further topics are left to
-    /// expire.
+    /// Queues the removal of the topics' offsets, and starts it. If the queue is full, the offsets of further topics
+    /// are left to expire, and the caller that `ticket` identifies gets POLICY_VIOLATION.
     pub(crate) fn topics_deleted(&mut self, ticket: Ticket, topics: Vec<DeletedTopic>) {
         self.soft.deleted_topics.extend(topics);
         self.remove_deleted_topics();
@@ -63,16 +63,23 @@ impl GroupCoordinator {
     fn topic_tombstones<'t>(&'t self, topic: &'t DeletedTopic) -> impl Iterator<Item = GroupRecord> + 't {
         let committed = self.offsets.of_topic(&topic.name).flat_map(move |(group_id, offsets)| {
             offsets.iter().filter_map(move |(&partition, offset)| {
-                // An offset without a topic id is matched by the name alone.
+                // A zero id means that the offset was stored without one, so the name alone decides.
                 let is_gone = offset.topic_id.is_zero() || offset.topic_id == topic.topic_id;
                 is_gone.then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
             })
         });
-        // A tombstone also drops the pending offsets of its partition, so only the other partitions need one more.
+        // A tombstone drops both the committed and the pending offsets of its partition. A partition with a committed
+        // offset needs none here: either it has one above, or that offset belongs to a new topic and must stay.
+        // `open` has, for each partition, the ids of the producers whose transactions have an offset in it.
         let pending = self.pending.of_topic(&topic.name).flat_map(move |(group_id, open)| {
-            open.keys()
-                .filter(move |&&partition| self.offsets.get(group_id, &topic.name, partition).is_none())
-                .map(move |&partition| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
+            open.iter().filter_map(move |(&partition, producers)| {
+                let is_gone = producers
+                    .iter()
+                    .filter_map(|&producer| self.pending.get(producer, group_id, &topic.name, partition))
+                    .any(|offset| offset.topic_id.is_zero() || offset.topic_id == topic.topic_id);
+                let is_committed = self.offsets.get(group_id, &topic.name, partition).is_some();
+                (is_gone && !is_committed).then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
+            })
         });
         committed.chain(pending)
     }

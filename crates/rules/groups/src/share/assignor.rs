@@ -25,7 +25,7 @@ pub(super) fn assignable(group: &ShareGroup, topics: &Topics, name: &str) -> Vec
     numbers.map(|&number| (topic.id, number)).collect()
 }
 
-/// The targets of all members, in the order of their ids. Topics with the same subscribers are balanced together.
+/// The targets of all members, in the order of their ids. A target is the assignment that a member is meant to get.
 pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
     // A member is identified by its index in the order of the ids.
     let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
@@ -63,14 +63,17 @@ pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
     targets
 }
 
-/// The members of each partition. `totals` counts each member's partitions of other topics, and breaks ties.
+/// Returns the members of each of `partitions`. `members` are the indexes of their subscribers, and neither list is
+/// empty. `previous` has the members whose current target includes a partition. `totals` counts each member's
+/// partitions of the topics that were balanced before, and breaks ties.
 fn balance(
     members: &[usize],
     partitions: &[TopicPartition],
     previous: &BTreeMap<TopicPartition, Vec<usize>>,
     totals: &[usize],
 ) -> Vec<BTreeSet<usize>> {
-    // Each partition gets `sharing` members. Each member gets `quota` partitions, and `extras` members get one more.
+    // Each partition gets `sharing` members. In an even distribution, each member has `quota` partitions, and `extras`
+    // members have one more.
     let sharing = members.len().div_ceil(partitions.len());
     let pairs = sharing * partitions.len();
     let quota = pairs / members.len();
@@ -81,7 +84,7 @@ fn balance(
     let mut all_owners = vec![BTreeSet::new(); partitions.len()];
     for (partition, owners) in partitions.iter().zip(&mut all_owners) {
         for member in previous.get(partition).into_iter().flatten() {
-            // A previous owner that is not in this class no longer subscribes to the topic.
+            // A previous owner that is not in `members` has unsubscribed from the topic.
             let Some(load) = loads.get_mut(member) else { continue };
             if owners.len() < sharing && (*load < quota || (*load == quota && extras > 0)) {
                 extras -= usize::from(*load == quota);
@@ -91,7 +94,7 @@ fn balance(
         }
     }
 
-    // The members with the lowest load fill the remaining places.
+    // Each partition that has fewer than `sharing` members gets those with the lowest load.
     let mut by_load: BTreeSet<_> = loads.into_iter().map(|(member, load)| (load, totals[member], member)).collect();
     for owners in &mut all_owners {
         let candidates = by_load.iter().filter(|(.., member)| !owners.contains(member));

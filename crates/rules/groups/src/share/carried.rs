@@ -4,7 +4,7 @@
 //! have them. A backup consists of such records. The offsets stay afterwards, so that a mirror can tell its own copy
 //! from a position that a consumer or an operator has changed.
 //!
-//! A *mirror* copies topics and groups from another cluster. A `Draft` is a working copy of the group.
+//! A *mirror* copies topics and groups from another cluster. A *draft* is a working copy of the group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +71,7 @@ impl StateTopics {
     }
 
     /// Records an operator's reset in a carried topic, which a mirror must not undo.
+    /// Only the mark is added: the stored value stays the carried offset, or 0 if there was none.
     pub(super) fn mark_reset(&mut self, id: Uuid, partition: i32) {
         if let Some(topic) = self.carried.get_mut(&id) {
             let stored = topic.offsets.entry(partition).or_default();
@@ -159,8 +160,8 @@ impl GroupCoordinator {
 }
 
 impl DecisionContext<'_> {
-    /// Sets the start offsets of a group without members. The response follows when the share coordinators have them.
-    /// Creates the group if it does not exist.
+    /// Sets the start offsets of a group without members, and creates the group if it does not exist. `ticket`
+    /// identifies the request, whose response follows when the share coordinators have the offsets.
     pub(super) fn carry_share_offsets(
         &mut self,
         ticket: Ticket,
@@ -168,15 +169,19 @@ impl DecisionContext<'_> {
         topics: &CarriedOffsets,
     ) -> Result<(), Refusal> {
         let mut draft = self.open_share(group_id)?;
+        // This fails if the group has members, or if another change of its share state is running.
         self.check_idle(&draft)?;
         // A topic's old state is still being deleted, so the caller gets a retriable error.
         if topics.keys().any(|id| draft.group.topics.deleting.contains(id)) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
-        // The new state epoch fences leaders that still have the old state.
+        // The group epoch is also the state epoch, so raising it fences the partition leaders that have the old state.
+        // `soft` is the coordinator's in-memory state, and its `topics` are the cluster's topics. The new epoch is
+        // stored with a hash of the subscribed ones.
         draft.bump_epoch(&self.soft.topics);
         draft.change_topics(|state| state.carry(topics, |id| self.soft.topics.name(id).unwrap_or_default()));
         let offsets = draft.group.arriving_offsets();
+        // This commits the draft, and has the offsets sent to the share coordinators. `ticket` gets the result.
         self.order_initialization(draft, offsets, Some(ticket))
     }
 }

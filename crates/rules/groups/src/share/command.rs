@@ -75,7 +75,7 @@ pub struct ShareHeartbeat {
     pub client_id: Str,
     /// "/" and the client's address.
     pub client_host: Str,
-    /// The client is `vltava-client`.
+    /// The client is `vltava-client`, so the coordinator may delay the response until there is a change.
     pub is_own_client: bool,
 }
 
@@ -109,15 +109,20 @@ impl From<Refusal> for ShareAnswer {
 }
 
 impl DecisionContext<'_> {
+    /// Handles a command for a share group, as one decision of the group coordinator. `ticket` identifies the request
+    /// to respond to. A rejected command gets its error at once.
     pub(crate) fn share_command(&mut self, ticket: Ticket, group_id: &Str, command: ShareCommand) {
         // With `None`, the response waits for the result of an order.
         let result = match command {
             ShareCommand::Heartbeat(request) => self.share_heartbeat(group_id, &request).map(Some),
+            // A draft has a copy of the group. There is none for a missing group or a group of another type.
             ShareCommand::Describe => self.share_draft(group_id).map(|draft| Some(ShareAnswer::Group(draft.group))),
             ShareCommand::AlterOffsets(offsets) => self.alter_share_offsets(ticket, group_id, offsets).map(|()| None),
             ShareCommand::DeleteOffsets(topics) => self.delete_share_offsets(ticket, group_id, topics).map(|()| None),
             ShareCommand::CarryOffsets(topics) => self.carry_share_offsets(ticket, group_id, &topics).map(|()| None),
             ShareCommand::OrderDone(order, failures) => {
+                // This responds to the request that waited for the order. The empty result below only acknowledges the
+                // driver's report.
                 self.finish_order(&order, failures);
                 Ok(Some(ShareAnswer::Changed(StateFailures::new())))
             }

@@ -1,7 +1,8 @@
 //! Drafts of share groups within a decision, and the in-memory state of an active group.
 //!
 //! A *decision* is the handling of one request or timeout. *Share state* is a group's delivery state in a partition,
-//! which the share coordinators keep.
+//! which the share coordinators keep. In a `DecisionContext`, `durable` is the state from the log's records, `soft` is
+//! the state that is only in memory, and `out` has the records that the decision writes.
 
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ pub(crate) struct LiveShareGroup {
     pub(super) recent_change: RecentChange,
     /// False if the topics or the initialized partitions may have changed since the last heartbeat.
     pub(super) is_current: bool,
+    /// The order that awaits its result. An order is a set of requests that initialize or delete share state.
     pub(super) pending: Option<PendingOrder>,
     /// Failed orders in a row.
     pub(super) failures: u32,
@@ -89,6 +91,7 @@ impl DecisionContext<'_> {
 
     /// A draft of an existing or a new group. A group of another type is never converted.
     pub(super) fn open_share(&self, group_id: &Str) -> Result<Draft, Refusal> {
+        // The error is retriable, and the retry finds a new group when the deletion is complete.
         if self.soft.is_being_deleted(group_id) {
             Err(ErrorCode::CoordinatorLoadInProgress.into())
         } else if self.has_group(group_id) {
@@ -100,8 +103,9 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// Adds a draft's records to the decision.
-    /// Fails if they exceed the batch size or the memory limit, which is lower for a join.
+    /// Adds a draft's records to the decision, whose later steps then see the changed group. Fails, and changes
+    /// nothing, if the records exceed the batch size or the members' memory limit. That limit is lower for a join,
+    /// which leaves the rest to the existing members.
     pub(super) fn commit_share(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
         if draft.records.is_empty() {
             return Ok(());
@@ -110,7 +114,8 @@ impl DecisionContext<'_> {
         let growth = draft.group.bytes().saturating_sub(self.share_group(&draft.id).map_or(0, ShareGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
 
-        // The event is for the broker's log. A member that was removed is only in the group before the draft.
+        // The event is for the broker's log, and `identify` adds the member's client id and host to it. A member that
+        // was removed is only in the group before the draft.
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::ShareRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
@@ -122,6 +127,7 @@ impl DecisionContext<'_> {
         }
 
         self.out.records.append(&mut draft.records);
+        // `None` would stand for a group that this decision has removed.
         self.share_drafts.insert(draft.id, Some(draft.group));
         Ok(())
     }
@@ -144,13 +150,15 @@ impl DecisionContext<'_> {
         self.soft.timers.schedule(timer, self.now.after_ms(timeout_ms.into()));
     }
 
-    /// Compares the group's share state with its topics now, and its targets at the next heartbeat.
+    /// Schedules an immediate comparison of the group's share state with its topics. The next heartbeat then checks
+    /// whether the targets are out of date.
     pub(super) fn recheck_share(&mut self, group_id: &Str) {
         self.soft.shares.entry(group_id.clone()).or_default().is_current = false;
         self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.monotonic);
     }
 
-    /// Schedules a check of the groups that subscribe to one of these topics, or whose topics have gained partitions.
+    /// Schedules a check of the groups that subscribe to one of these topics, or that have read a topic with new
+    /// partitions. Those get their share state even while the group has no member, so that their lag is reported.
     pub(crate) fn share_topics_changed(&mut self, names: &[Str]) {
         for (group_id, group) in &self.durable.shares {
             let subscribed = group.subscribed_topics();

@@ -11,7 +11,7 @@ use crate::Partitions;
 
 /// Memory is estimated as this many times the encoded size.
 const MEMORY_FACTOR: usize = 4;
-/// The fixed memory of each of a member's three records.
+/// The fixed memory of each of a member's three entries: its metadata, its target and its assignment.
 const ENTRY_BYTES: usize = 384;
 
 /// A share group.
@@ -27,6 +27,7 @@ pub struct ShareGroup {
     pub assignments: SharedMap<Str, ShareAssignment>,
     pub(super) targets: SharedMap<Str, Arc<Partitions>>,
     pub(super) target_timestamp: TimestampMs,
+    /// The hash of the subscribed topics at the group epoch.
     pub(super) metadata_hash: i64,
     pub(super) topics: Arc<StateTopics>,
     bytes: usize,
@@ -65,6 +66,7 @@ pub(super) struct StateTopics {
     pub(super) names: BTreeMap<Uuid, Str>,
     /// The names of the last topics that were deleted while the group had state in them, oldest first.
     pub(super) deleted: Vec<Str>,
+    /// The start offsets that a restore or a mirror has set.
     pub(super) carried: super::CarriedOffsets,
 }
 
@@ -108,9 +110,10 @@ impl ShareGroup {
         self.members.values().flat_map(|member| member.topics.iter()).collect()
     }
 
-    /// Applies a record's entry, and updates the memory estimate.
-    /// Each key has a place of its own, so the order of keys in a compacted log does not matter.
+    /// Applies the key and value of a record, where `None` is a tombstone, and updates the memory estimate.
+    /// Each key sets only its own field or map entry, so the order of keys in a compacted log does not matter.
     pub(super) fn apply(&mut self, entry: &Entry) {
+        // The previous value is wrapped in an `Entry` too, so that `memory` can measure it.
         let replaced = match entry.clone() {
             // These two have a fixed size, so they return before the estimate is updated.
             Entry::Group(value) => return (self.epoch, self.metadata_hash) = value.unwrap_or_default(),

@@ -29,7 +29,9 @@ impl DecisionContext<'_> {
         validate(group_id, request)?;
 
         let joins = request.member_epoch == JOINS;
+        // Only a join may create the group, which `open_share` does if it does not exist.
         let mut draft = if joins { self.open_share(group_id) } else { self.share_draft(group_id) }?;
+        // `soft` is the coordinator's state that is kept only in memory: options, topics, timers and counters.
         let options = *self.soft.options.of_share_group(group_id);
         let group_id = draft.id.clone();
         let member_id = find_member(&draft, request, &options, &self.soft.rejections)?;
@@ -38,38 +40,49 @@ impl DecisionContext<'_> {
             return Ok(ShareAnswer::Heartbeat { member_epoch: LEAVES, interval_ms: 0, assignment: None });
         }
 
+        // `live` is the group's entry in that state, which a new or idle group lacks.
         let live = self.soft.shares.get(&group_id);
         let topics = &self.soft.topics;
-        // An administrator's request or a mirror's is waiting for the share coordinators, so the member must retry.
+        // An administrator or a mirror is changing or deleting the group's offsets, and waits for the share
+        // coordinators to do so. The member retries after this error.
         if live.is_some_and(|live| live.waiting().is_some()) {
             return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, "The group's offsets are being changed."));
         }
 
-        // The comparison is skipped while `is_current` shows that nothing has changed since the last heartbeat.
+        // The group must rebalance if its topics or their initialized partitions have changed. `is_current` means that
+        // an earlier heartbeat has compared them, and that nothing has happened since that could change them.
         let is_stale = !live.is_some_and(|live| live.is_current) && has_other_topics(&draft.group, topics);
         let reason = draft.update_member(&member_id, request).or(is_stale.then_some(RebalanceReason::TopicsChanged));
         if let Some(reason) = reason {
             draft.bump_epoch(topics);
+            // The commit turns this into an event for the broker's log.
             draft.rebalance = Some((reason, member_id.clone()));
         }
         draft.update_targets(topics, &options, self.now.wall_ms);
         let (assignment, is_new) = draft.reconcile(&member_id, topics, reason.is_some());
 
         let members = draft.group.members.len();
+        // The draft has a record for each change to the group. The targets are behind the group epoch while their
+        // computation waits for the assignment interval.
         let has_changed = !draft.records.is_empty();
         let is_assigning = draft.group.epoch > draft.group.target_epoch;
+        // The commit fails if the records exceed the batch size or the memory limit, which is lower for a join.
         self.commit_share(draft, joins)?;
         self.restart_share_session(&group_id, &member_id);
         if reason.is_some() {
-            // A new subscription may include partitions whose share state must be initialized.
+            // A new subscription may include partitions whose share state must be initialized. This schedules that
+            // check.
             self.recheck_share(&group_id);
         }
 
+        // `holding` is `None` unless the member may get short heartbeat intervals. That needs Vltava's own client
+        // library, or `vltava.heartbeat.hold.ms`.
         let holding = self.soft.options.holding(&group_id, request.is_own_client);
         let live = self.soft.shares.entry(group_id).or_default();
         live.is_current = true;
         if has_changed || is_assigning {
-            // The members get a short heartbeat interval for a while, if `holding` allows that for their client.
+            // For a while after a change, such members get a short interval, so that they learn their new assignments
+            // sooner. It grows with the number of members.
             live.recent_change.note(self.now);
         }
 
@@ -85,6 +98,7 @@ impl DecisionContext<'_> {
 
     /// Removes a member whose session has expired.
     pub(crate) fn fence_share_member(&mut self, group_id: &Str, member_id: &Str) {
+        // Without the share group, there is no member to remove.
         let Ok(draft) = self.share_draft(group_id) else { return };
         match self.remove_share_member(draft, member_id, RebalanceReason::TimedOut(Timeout::Session)) {
             Ok(()) => self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(Timeout::Session)),
@@ -102,8 +116,11 @@ impl DecisionContext<'_> {
         draft.bump_epoch(&self.soft.topics);
         draft.rebalance = Some((reason, id.clone()));
         let group = draft.id.clone();
+        // Only a join has the lower memory limit.
         let is_join = false;
         self.commit_share(draft, is_join)?;
+        // This schedules a check of the group's share state, which also drops the in-memory state of an empty, idle
+        // group.
         self.recheck_share(&group);
         self.soft.timers.cancel(Timer::ShareSession { group, member: id.clone() });
         Ok(())
@@ -164,6 +181,7 @@ impl Draft {
             Arc::make_mut(&mut partitions).retain(|id, _| subscribed.contains(id));
         }
 
+        // Within one epoch the previous epoch stays, so that a member that has missed a response is still accepted.
         let previous_epoch = if old.epoch == epoch { old.previous_epoch } else { old.epoch };
         let new = ShareAssignment { epoch, previous_epoch, partitions };
         let is_new = new != old;
@@ -177,6 +195,7 @@ impl Draft {
 /// Whether the subscribed topics, or their initialized partitions, differ from those of the group epoch.
 fn has_other_topics(group: &ShareGroup, topics: &Topics) -> bool {
     let names = group.subscribed_topics();
+    // Only the partitions with initialized share state are assignable.
     let wanted: BTreeSet<_> = names.iter().flat_map(|name| assignable(group, topics, name)).collect();
     let assigned: BTreeSet<_> = group.targets.values().flat_map(|target| each(target)).collect();
     // While a new target is outstanding, the partitions are expected to differ.

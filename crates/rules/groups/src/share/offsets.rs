@@ -2,8 +2,9 @@
 //!
 //! No member can join until the share coordinators have responded.
 //!
-//! A `Draft` is a working copy of the group. An *order* is a set of requests to the share coordinators, and the
-//! administrator's request gets its response when the order is done.
+//! A `Draft` is a working copy of the group. An *order* is a set of requests to the share coordinators, which store the
+//! state of each partition. A `Ticket` identifies the administrator's request, which gets its response when the order
+//! is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ use crate::consumer::Refusal;
 use crate::coordinator::DecisionContext;
 
 impl DecisionContext<'_> {
-    /// Sets new start offsets, by topic id and partition.
-    /// Creates the group if it does not exist.
+    /// Sets new start offsets, by topic id and partition, and creates the group if it does not exist. `Ok` only means
+    /// that the order has begun.
     pub(super) fn alter_share_offsets(
         &mut self,
         ticket: Ticket,
@@ -31,14 +32,18 @@ impl DecisionContext<'_> {
         if offsets.keys().any(|(id, _)| draft.group.topics.deleting.contains(id)) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
-        // The new state epoch fences leaders that still have the old state.
+        // The group epoch is also the epoch of the state in the share coordinators, so raising it fences the partition
+        // leaders that have the old state. `soft.topics` is the coordinator's in-memory copy of the cluster's topics.
+        // The epoch is stored with a hash of the subscribed ones.
         draft.bump_epoch(&self.soft.topics);
-        // If a mirror copies this group's offsets from another cluster, it must not undo the reset.
+        // A mirror may copy this group's offsets from another cluster. The mark keeps it from undoing the reset, and is
+        // not set in other topics.
         draft.change_topics(|state| {
             for &(id, number) in offsets.keys() {
                 state.mark_reset(id, number);
             }
         });
+        // This records the intent, and orders that the partitions get state with these start offsets.
         self.order_initialization(draft, offsets, Some(ticket))
     }
 
@@ -51,6 +56,7 @@ impl DecisionContext<'_> {
     ) -> Result<(), Refusal> {
         let draft = self.share_draft(group_id)?;
         self.check_idle(&draft)?;
+        // `names` has the topics in which the group has share state, or is about to get or lose it.
         let topics = topics.unwrap_or_else(|| draft.group.topics.names.keys().copied().collect());
         self.order_deletion(draft, &topics, Some(ticket))
     }

@@ -41,10 +41,15 @@ pub struct ShareRecord {
 pub(super) enum Entry {
     /// The group epoch and the hash of the subscribed topics.
     Group(Option<(i32, i64)>),
+    /// The group epoch for which the targets were computed, and the time of that computation.
     TargetEpoch(Option<(i32, TimestampMs)>),
+    /// A member's client, rack and subscription. This and the next two variants start with the member id.
     Member(Str, Option<Arc<ShareMember>>),
+    /// A member's target: the partitions that the assignor has chosen for it.
     Target(Str, Option<Arc<Partitions>>),
+    /// A member's current epoch and partitions.
     Assignment(Str, Option<ShareAssignment>),
+    /// The partitions for which share coordinators have, or may have, state of the group.
     Topics(Option<Arc<StateTopics>>),
 }
 
@@ -60,7 +65,7 @@ macro_rules! listed {
     };
 }
 
-/// The reverse.
+/// The reverse of `listed!`.
 macro_rules! partitions {
     ($list:expr) => {
         crate::consumer::collect($list.into_iter().map(|topic| (topic.topic_id, topic.partitions)))
@@ -76,7 +81,7 @@ impl Entry {
         )
     }
 
-    /// An upper estimate of its encoded size.
+    /// An upper estimate of its encoded size, without the fixed overhead that `GroupRecord` adds for every record.
     pub(super) fn estimated_bytes(&self) -> usize {
         // A partition number takes four bytes.
         let partitions_bytes =
@@ -156,7 +161,7 @@ impl ShareRecord {
         Ok(Some(ShareRecord { group: group.detached(), entry }))
     }
 
-    /// The key, the value and the value's version.
+    /// Converts the record to Kafka's generated types: the key, the value or `None` for a tombstone, and its version.
     pub(crate) fn to_parts(&self) -> (Key, Option<Value>, i16) {
         let group_id = self.group.clone();
         let (key, value) = match self.entry.clone() {
@@ -231,8 +236,9 @@ fn assignment_value(assignment: ShareAssignment) -> Value {
     })
 }
 
-/// The deleted topics, and the start offsets that a restore or a mirror has carried here, are in Vltava's own tagged
-/// fields.
+/// `deleting` has the topics whose share state is being deleted. `deleted` has the names of topics that were themselves
+/// deleted while the group had state in them. Those names, and the start offsets that a restore or a mirror has carried
+/// here, are in Vltava's own tagged fields.
 fn topics(value: TopicsValue) -> Arc<StateTopics> {
     let initializing = value.initializing_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
     let initialized = value.initialized_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));

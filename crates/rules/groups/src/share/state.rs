@@ -3,9 +3,9 @@
 //! The group first records its intent (`initializing`, `deleting`), then the driver carries out an order, then the
 //! group records the result. A new coordinator continues from the records. A group has one order at a time.
 //!
-//! The *driver* is the broker's code that runs this coordinator. A `Draft` is a working copy of the group, whose
-//! changes take effect only with `commit_share`. A topic is *carried* if a restore or a mirror has set start offsets in
-//! it.
+//! The *driver* is the broker's code that runs this coordinator. `soft` is the state that exists only in memory. A
+//! `Draft` is a working copy of the group, whose changes take effect only with `commit_share`. A topic is *carried* if
+//! a restore or a mirror has set start offsets in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,8 +76,9 @@ impl Soft {
 }
 
 impl DecisionContext<'_> {
-    /// Finishes deletions, and then initializes the subscribed and the added partitions that have no state.
+    /// Starts the group's next order: for the unfinished deletions, or else for the partitions that need state.
     pub(crate) fn reconcile_share_state(&mut self, group_id: &Str) {
+        // There is no draft if the group has been removed, or is of another type.
         let Ok(draft) = self.share_draft(group_id) else { return };
         // The end of the running order schedules this again.
         if self.soft.pending_order(group_id).is_some() {
@@ -93,9 +94,11 @@ impl DecisionContext<'_> {
         }
         // A partition that was added to a topic is read from its beginning.
         missing.extend(state.added_partitions(&self.soft.topics).map(|partition| (partition, 0)));
-        // The arriving partitions have carried offsets, which the share coordinators do not have yet.
+        // `arriving` lists the partitions of carried topics that are still `initializing`. `first_offset` is the
+        // carried offset, or 0 without one. For a partition that is listed twice, the later entry wins.
         missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
 
+        // The group gives these orders itself, so no administrator's request waits for them.
         let no_request = None;
         let result = if !state.deleting.is_empty() {
             self.order_deletion(draft, &state.deleting, no_request)
@@ -109,7 +112,8 @@ impl DecisionContext<'_> {
             Ok(())
         };
 
-        // An order fails here if its record exceeds a limit. The group is then reported as waiting for its assignment.
+        // An order fails here if its record exceeds a limit. Until a retry succeeds, `note_assignment` lists the group
+        // among those whose assignment does not fit into memory.
         self.soft.note_assignment(group_id, result.is_ok());
         if result.is_err() {
             self.retry_share_state(group_id);
@@ -163,6 +167,8 @@ impl DecisionContext<'_> {
                     // needs an order.
                     changes.extend((0..topic.partitions).map(|number| ((id, number), StateChange::Delete)));
                     state.deleting.insert(id);
+                    // The group's offsets are deleted, so the topic no longer counts as recreated, and a new
+                    // subscription follows `share.auto.offset.reset`.
                     state.deleted.retain(|name| *name != topic.name);
                     state.names.insert(id, topic.name);
                 }
@@ -179,6 +185,7 @@ impl DecisionContext<'_> {
         request: Option<(Ticket, StateFailures)>,
     ) -> Result<(), Refusal> {
         let order = Arc::new(StateOrder { group_id: draft.id.clone(), state_epoch: draft.group.epoch, changes });
+        // A join has a lower memory limit than other changes. This change gets the full limit.
         let is_join = false;
         self.commit_share(draft, is_join)?;
         let live = self.soft.shares.entry(order.group_id.clone()).or_default();
@@ -195,7 +202,8 @@ impl DecisionContext<'_> {
         let Some(live) = self.soft.shares.get_mut(group_id) else { return };
         let Some(pending) = live.pending.take_if(|pending| Arc::ptr_eq(&pending.order, order)) else { return };
         if pending.request.is_none() {
-            // Such a partition has state already, left by an earlier group of this name, so it counts as initialized.
+            // The order is the group's own, and no request has asked for these offsets. A partition with
+            // FENCED_STATE_EPOCH has state already, left by an earlier group of this name, so it counts as initialized.
             failures.retain(|_, code| *code != ErrorCode::FencedStateEpoch);
         }
 
@@ -205,6 +213,7 @@ impl DecisionContext<'_> {
             self.commit_share(draft, is_join)
         });
 
+        // This sets the timer for the next step to now. After a failure, `retry_share_state` moves that timer.
         self.recheck_share(group_id);
         if result.is_ok() && failures.is_empty() {
             self.soft.shares.entry(group_id.clone()).or_default().failures = 0;
@@ -264,7 +273,8 @@ impl StateTopics {
     }
 
     /// The partitions that were added to the topics which the group has read. They get their state without a member, so
-    /// that their lag and deleted records are reported. A carried topic may still receive their start offsets.
+    /// that their lag and deleted records are reported. Carried topics are left out, because their start offsets may
+    /// still arrive.
     pub(super) fn added_partitions(&self, topics: &Topics) -> impl Iterator<Item = (Uuid, i32)> {
         let read = self.initialized.keys().filter(|id| !self.carried.contains_key(*id));
         let read = read.filter_map(|&id| topics.topic(&topics.name(id)?));

@@ -81,10 +81,11 @@ impl DecisionContext<'_> {
 
     /// A draft of an existing group.
     pub(super) fn streams_draft(&self, group_id: &str) -> Result<Draft, Refusal> {
-        // Only the stored id is needed from here. The caller's id is borrowed, and cloning the stored one is cheap.
+        // The draft takes the stored id, which is cheap to clone, because `group_id` is only borrowed.
         let stored = self.durable.streams.get_key_value(group_id);
         match stored.zip(self.streams_group(group_id)) {
             Some(((id, _), group)) => Ok(Draft::new(id.clone(), group.clone())),
+            // `has_group` looks at groups of every kind.
             None if self.has_group(group_id) => {
                 Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a streams group.")))
             }
@@ -92,7 +93,7 @@ impl DecisionContext<'_> {
         }
     }
 
-    /// Adds a draft's records to the decision.
+    /// Adds a draft's records to the decision, and makes its group the one that the rest of the decision sees.
     /// Fails without a change if they exceed the batch size or the memory limit of members. With `is_join` that limit
     /// is lower, which leaves a reserve for the existing members.
     pub(super) fn commit_streams(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
@@ -100,10 +101,12 @@ impl DecisionContext<'_> {
             return Ok(());
         }
 
+        // `bytes` is the memory that a group is charged for. A group that is new in this draft had none.
         let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
 
-        // Reports the rebalance as an event that names the client which caused it.
+        // The coordinator does no I/O, so it collects an event, which the broker logs. `identify` adds the client that
+        // caused the rebalance to that event.
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);

@@ -54,8 +54,9 @@ impl DecisionContext<'_> {
 
     fn streams_description(&self, group: &StreamsGroup) -> StreamsGroupDescription {
         let mut subtopologies = group.topology.subtopologies.clone();
-        // The plan derives the partition counts of the internal topics from the cluster's current topics. It fails if,
-        // for example, a source topic is missing, and the counts then stay as the member sent them.
+        // The plan derives the partition counts of the internal topics from the cluster's current topics
+        // (`soft.topics`). It fails if, for example, a source topic is missing, and the counts then stay as they were
+        // in the topology that a member sent.
         if let Ok(plan) = group.topology.plan(&self.soft.topics).result {
             let internal = subtopologies.iter_mut();
             for topic in internal.flat_map(|subtopology| {

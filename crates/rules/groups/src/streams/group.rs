@@ -184,10 +184,13 @@ impl StreamsGroup {
     pub(crate) fn apply(&mut self, record: &StreamsRecord) {
         match &record.entry {
             Entry::Group(Some(value)) => (self.epoch, self.basis) = (value.epoch, Basis::from_value(value)),
+            // A group's tombstone is the last record of its deletion, so it resets everything.
             Entry::Group(None) => *self = StreamsGroup::default(),
             Entry::Topology(value) => {
                 self.topology = Arc::new(value.as_ref().map(Topology::from_value).unwrap_or_default())
             }
+            // The target is the assignment that the coordinator has computed. This record has the group epoch for which
+            // it did so, and each `Target` has one member's tasks in it. `id` is a member id.
             Entry::TargetEpoch(value) => {
                 (self.target_epoch, self.target_timestamp) =
                     value.as_ref().map_or((0, 0), |value| (value.assignment_epoch, value.assignment_timestamp));
@@ -196,6 +199,7 @@ impl StreamsGroup {
             // `detached` copies the texts, so that the member does not keep a request or a log buffer alive.
             Entry::Member(id, Some(value)) => self.update(id, |member| member.metadata = member::detached(value)),
             Entry::Member(id, None) => drop(self.take_member(id)),
+            // This is the member's current assignment, which moves towards its target.
             Entry::Assignment(id, Some(value)) => {
                 self.update(id, |member| member.assignment = Assignment::from_value(value))
             }

@@ -67,10 +67,11 @@ impl DecisionContext<'_> {
         if let Some(old) = &predecessor {
             draft.replace_member(old, &member_id);
         }
+        // A join with a changed topology can remove the old members of its process.
         let removed_members = accept_topology(&mut draft, request)?;
 
-        // The plan has the task counts and internal topics that follow from the topology and the cluster's topics. It
-        // is cached in the group's in-memory state.
+        // `live` is a copy of the group's in-memory state, which is stored at the end. It caches the plan: the task
+        // counts and internal topics that follow from the topology and the cluster's topics.
         let mut live = self.live_streams_group(&draft, &options);
         if !draft.records.is_empty() {
             // The records so far may have changed the topology, so the cached plan may be outdated.
@@ -83,6 +84,7 @@ impl DecisionContext<'_> {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
 
+        // `before` is the member as it was, or a default one if it is new.
         let before = update_member(&mut draft, &member_id, request, &planned, &options, &self.soft.rejections)?;
         // During the initial rebalance delay, the group waits for more members before it computes a target.
         let is_delayed = self.now.monotonic < live.delayed_until;
@@ -106,6 +108,7 @@ impl DecisionContext<'_> {
         }
 
         // The commit can fail at a size or memory limit, so the timers and the in-memory state change only after it.
+        // A join has a lower memory limit, which leaves a reserve for the existing members.
         self.commit_streams(draft, joins)?;
         // If the join has converted an empty classic group of this id, this drops that group's state and timers.
         self.drop_soft_state(&group_id);
@@ -115,7 +118,8 @@ impl DecisionContext<'_> {
         let member = group.members.get(&member_id).cloned().unwrap_or_default();
         self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
 
-        // `holding` is set if this client may get a shorter heartbeat interval than the configured one.
+        // `holding` is set if this client may get a shorter heartbeat interval than the configured one. `vltava-client`
+        // (`is_own_client`) always may, and other clients depend on the configuration.
         let outcome = Outcome {
             request,
             group: &group,
@@ -131,8 +135,9 @@ impl DecisionContext<'_> {
         for gone in removed_members.iter().chain(&predecessor) {
             live.delivered_with.remove(gone);
         }
-        // A member that later sends a new epoch must have received the tasks that came with it. An unchanged epoch
-        // proves nothing, so the entry is then removed.
+        // `delivered_with` has the epoch that came in one response with a member's tasks. A member that later sends it
+        // must have received them, and need not get them again. An unchanged epoch proves nothing, so the entry is then
+        // removed.
         if response.tasks.is_some() && response.member_epoch != request.member_epoch {
             live.delivered_with.insert(member_id, response.member_epoch);
         } else if response.tasks.is_some() {
@@ -166,6 +171,7 @@ impl DecisionContext<'_> {
         } else if !self.has_capacity_for_group() {
             return Err(ErrorCode::PolicyViolation.into());
         }
+        // The group starts with an empty target. Its epoch is the one that members get until the first assignment.
         let never_computed_ms = 0;
         draft.write(Entry::target_epoch(INITIAL_EPOCH, never_computed_ms));
         Ok(draft)
@@ -223,6 +229,7 @@ fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
 
+    // The joining member is removed too, and `update_member` then adds it as a new one.
     let replaced: Vec<Str> = group.members.keys().cloned().collect();
     for entry in replaced.iter().flat_map(Entry::member_tombstones) {
         draft.write(entry);
@@ -256,6 +263,7 @@ fn update_member(
 
     let is_new = known.is_none();
     let before = known.unwrap_or_default();
+    // A join replaces all metadata. Any other heartbeat keeps the values that it omits.
     let metadata = request.metadata(&before.metadata);
     // Members of one process share their local state, so the assignor must know about another process id.
     let has_new_process = metadata.process_id != before.metadata.process_id;

@@ -35,6 +35,7 @@ impl DecisionContext<'_> {
             // revoking are free at once.
             let revocation = Timer::StreamsRevocation { group: draft.id.clone(), member: member_id.clone() };
             draft.suspend_member(&member_id);
+            // The memory limit for existing members applies, and not the lower one for joins.
             let is_join = false;
             self.commit_streams(draft, is_join)?;
             self.soft.timers.cancel(revocation);
@@ -67,20 +68,25 @@ impl DecisionContext<'_> {
         for entry in Entry::member_tombstones(member_id) {
             draft.write(entry);
         }
-        // The basis, which is what the epoch depends on besides the members, stays the same.
+        // The new group epoch makes a new target assignment due. Its record also stores the basis, which does not
+        // change here: a hash of the topics' metadata, the validated topology epoch and the number of standby replicas.
+        // `reason` and `member_id` are for the event that reports the rebalance.
         draft.bump_epoch(draft.group.basis, reason, member_id);
         let group_id = draft.id.clone();
         let is_empty = draft.group.is_empty();
         if is_empty {
-            // The retention of the group's offsets starts at this timestamp.
+            // No heartbeat will compute a target for an empty group, so this marks the target as current for the new
+            // epoch. The retention of the group's offsets starts at this time.
             draft.write(Entry::target_epoch(draft.group.epoch, self.now.wall_ms));
         }
 
+        // Committing adds the draft's records to those that the coordinator will append. The memory limit for existing
+        // members applies, and not the lower one for joins.
         let is_join = false;
         self.commit_streams(draft, is_join)?;
 
-        // The in-memory state changes only after the records were accepted. It exists only for a group with members,
-        // and `delivered_with` has the epoch with which each member got its tasks.
+        // The in-memory state (`soft`) changes only after the records were accepted. It exists only for a group with
+        // members, and `delivered_with` has the epoch with which each member got its tasks.
         self.cancel_streams_timers(&group_id, member_id);
         if is_empty {
             self.soft.streams.remove(&group_id);

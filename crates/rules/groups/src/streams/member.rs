@@ -161,6 +161,7 @@ impl Assignment {
         }
     }
 
+    /// The value of the record that stores the member's current assignment.
     pub(super) fn to_value(&self) -> AssignmentValue {
         let mut value = AssignmentValue {
             member_epoch: self.epoch,
@@ -176,7 +177,9 @@ impl Assignment {
             ..Default::default()
         };
 
-        // Each list of active tasks also stores the epoch at which each of its partitions was assigned.
+        // Each list of active tasks also stores the epoch at which each of its partitions was assigned. An offset
+        // commit with an older member epoch is checked against it. A task without one gets the current epoch, as in
+        // `from_value`.
         let epochs = |id: &Str, partitions: &[i32]| {
             let epoch = |task| self.assigned_at.get(&task).copied().unwrap_or(self.epoch);
             Some(tasks_of(id, partitions).map(epoch).collect())

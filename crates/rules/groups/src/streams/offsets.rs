@@ -39,10 +39,11 @@ impl StreamsGroup {
         // The request's generation field carries the member epoch.
         let epoch = command.generation;
         let is_transactional = command.transaction.is_some();
-        // Old producers commit in transactions without a member id.
+        // Before version 3, TxnOffsetCommit has no member id and no epoch, so there is nothing to check for such a
+        // producer.
         let is_anonymous = epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none();
-        // A negative epoch comes from a client that is not a member, such as an admin tool. It may commit while the
-        // group is empty.
+        // A negative epoch comes from a client that is not a member, such as an admin tool. It may commit only while
+        // the group has no members, whose offsets it would otherwise overwrite.
         if (epoch < 0 && self.is_empty()) || (is_transactional && is_anonymous) {
             return Ok(None);
         }
@@ -50,11 +51,12 @@ impl StreamsGroup {
         let member = self.members.get(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         // `reports_missing_group` is set from OffsetCommit version 9 on, so it stands for the request's version here.
         if !is_transactional && !command.reports_missing_group {
-            // Versions before 9 do not have STALE_MEMBER_EPOCH.
+            // A member must be able to handle STALE_MEMBER_EPOCH, which OffsetCommit has only from version 9 on.
             return Err(ErrorCode::UnsupportedVersion);
         }
         match epoch.cmp(&member.assignment.epoch) {
             Ordering::Equal => Ok(None),
+            // The coordinator has never given the member this epoch. The error code serves for any mismatch.
             Ordering::Greater => Err(ErrorCode::StaleMemberEpoch),
             Ordering::Less => Ok(Some(TasksSince { member: member.clone(), topology: self.topology.clone(), epoch })),
         }

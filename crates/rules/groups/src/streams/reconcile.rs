@@ -12,7 +12,8 @@ use super::group::StreamsGroup;
 use super::member::{Assignment, Member, Progress, Task, TaskSets};
 use crate::consumer::Refusal;
 
-/// The member's next assignment, or `None` if it does not change. `owned` is what the member reported.
+/// The member's next assignment, or `None` if it does not change or the group has no such member. `owned` has the tasks
+/// that the member reported in its heartbeat.
 pub(super) fn next(
     group: &StreamsGroup,
     member_id: &Str,
@@ -25,6 +26,8 @@ pub(super) fn next(
     let may_own = |tasks: &TaskSets| !tasks.is_empty() && owned.is_none_or(|owned| owned.overlaps(tasks));
     // A member epoch of 0 would mean a join, so a member gets at least epoch 1.
     let target_epoch = group.target_epoch.max(1);
+    // A `Stable` member has the target of its epoch. With `UnrevokedTasks` it must still give up tasks, and with
+    // `UnreleasedTasks` it waits for other members to give up theirs.
     match current.progress {
         Progress::Stable if current.epoch == target_epoch => return Ok(None),
         Progress::UnrevokedTasks if may_own(&current.revoking) => return Ok(None),
@@ -49,12 +52,15 @@ pub(super) fn next(
         // The member keeps its epoch and gets no new task until it reports the revocation.
         Assignment { epoch: current.epoch, progress: Progress::UnrevokedTasks, tasks, revoking, ..Default::default() }
     } else {
+        // Nothing is to be revoked, or the member has reported that it runs none of those tasks, so `revoking` is
+        // dropped.
         add_free_tasks(group, member_id, member, &target, &mut tasks);
         // Tasks that other members have not released yet follow in a later heartbeat.
         let progress = if tasks == *target { Progress::Stable } else { Progress::UnreleasedTasks };
         Assignment { epoch: target_epoch, progress, tasks, ..Default::default() }
     };
 
+    // A member that misses the response with its new epoch may still send the previous one without being fenced.
     next.previous_epoch = if next.epoch == current.epoch { current.previous_epoch } else { current.epoch };
     // A task that stays keeps the epoch at which it was assigned, so that its offset commits with an older member epoch
     // stay valid.
@@ -63,10 +69,10 @@ pub(super) fn next(
     Ok((next != *current).then_some(next))
 }
 
-/// Adds to `tasks` those of the member's `target` that are free.
-///
+/// Adds the tasks of `target` that are free to `tasks`.
 /// An active task is free if no other member has it as active, and no other member of the process has it as standby.
-/// A standby is free if no other member of the process has the task in any role.
+/// A standby is free if no other member of the process has the task in any role. A task that a member is still revoking
+/// counts as that member's.
 fn add_free_tasks(group: &StreamsGroup, member_id: &Str, member: &Member, target: &TaskSets, tasks: &mut TaskSets) {
     let mut active: Vec<Task> = target.active.difference(&tasks.active).cloned().collect();
     let mut standby: Vec<Task> = target.standby.difference(&tasks.standby).cloned().collect();

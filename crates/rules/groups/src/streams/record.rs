@@ -82,6 +82,7 @@ impl StreamsRecord {
     }
 
     /// An upper estimate of its size, without the frame of a record.
+    /// Warm-up tasks are not counted, because no assignor produces them.
     pub(crate) fn estimated_bytes(&self) -> usize {
         let entry = match &self.entry {
             // These values have only a few numbers and at most one short config, so a constant stands for their size.

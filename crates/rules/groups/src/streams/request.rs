@@ -56,11 +56,14 @@ pub struct StreamsHeartbeat {
 
 impl StreamsHeartbeat {
     /// Fails with INVALID_REQUEST for the first rule that the request violates, or else with STREAMS_INVALID_TOPOLOGY
-    /// if its topology is invalid.
+    /// if its topology is invalid. The topology is stored in one record, so `max_topology_bytes` is the
+    /// `max.message.bytes` of `__consumer_offsets`.
     pub(super) fn validate(&self, max_topology_bytes: usize) -> Result<(), Refusal> {
         let joins = self.member_epoch == JOINS;
         // The ids are part of record keys, whose strings have an int16 length.
         let is_too_long = |id: &Str| id.len() > i16::MAX as usize;
+        // Only a static member, which has an instance id, can leave temporarily. A joining member owns no tasks, and
+        // must say so with empty lists, because `None` means unchanged.
         let violations = [
             (self.member_id.trim().is_empty(), "MemberId can't be empty."),
             (self.group_id.trim().is_empty(), "GroupId can't be empty."),

@@ -101,6 +101,7 @@ impl Outcome<'_> {
         let joins = request.member_epoch == JOINS;
         // A member that reports other tasks or an old epoch may have missed a response, so it gets its tasks again.
         // It has certainly received them if it sends the epoch that came in one response with them.
+        // `delivered_with` has that epoch for each member.
         let has_received_tasks = self.live.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
         let sends_tasks = joins
             || assignment.tasks != before.tasks
@@ -142,6 +143,7 @@ impl Outcome<'_> {
     /// The conditions that hold for this member, each with its description.
     fn statuses(&self) -> Vec<(StreamsStatus, String)> {
         let mut statuses = Vec::new();
+        // The topology epoch is the version of the application's topology, which the member has reported (KIP-1071).
         let own = self.member.metadata.topology_epoch;
         let current = self.group.topology.epoch;
         if own < current {
@@ -174,7 +176,8 @@ impl Outcome<'_> {
             statuses.push((StreamsStatus::ShutdownApplication, detail));
         }
 
-        // The target assignment is older than the group epoch, so one of the two delays is still running.
+        // The target assignment is older than the group epoch. The next one waits either for the initial rebalance
+        // delay, or for the minimum interval between two assignments.
         if self.group.epoch > self.group.target_epoch {
             let key = if self.is_delayed { "initial.rebalance.delay.ms" } else { "assignment.interval.ms" };
             statuses.push((StreamsStatus::AssignmentDelayed, format!("The assignment waits for streams.{key}.")));

@@ -14,6 +14,8 @@ use super::request::{JOINS, LEAVES_TEMPORARILY, StreamsHeartbeat};
 use crate::consumer::Refusal;
 
 /// Checks that the request's instance id belongs to its member. For a join that replaces a member, returns the old id.
+/// Every other accepted request gives `Ok(None)`. A join has the member epoch `JOINS` (0), and a static member that
+/// has left and will return has `LEAVES_TEMPORARILY` (-2).
 pub(super) fn check_instance(group: &StreamsGroup, request: &StreamsHeartbeat) -> Result<Option<Str>, Refusal> {
     let Some(instance) = &request.instance_id else { return Ok(None) };
     let sender = group.members.get(&request.member_id);
@@ -27,11 +29,13 @@ pub(super) fn check_instance(group: &StreamsGroup, request: &StreamsHeartbeat) -
         // No member has this instance id, so only a join can use it.
         return if joins { Ok(None) } else { Err(unknown_member(request)) };
     };
-    // A new member id replaces the owner only if the owner has left temporarily, with epoch -2.
+    // Only a member id that is new to the group replaces the owner, and only if the owner has left temporarily.
     if joins && sender.is_none() && owner.assignment.epoch == LEAVES_TEMPORARILY {
         return Ok(Some(id.clone()));
     }
 
+    // A joining member cannot have the instance id before its owner has left. Any other sender claims an instance id
+    // that belongs to another member, and is fenced.
     let code = if joins { ErrorCode::UnreleasedInstanceId } else { ErrorCode::FencedInstanceId };
     Err(Refusal::new(
         code,
@@ -39,6 +43,7 @@ pub(super) fn check_instance(group: &StreamsGroup, request: &StreamsHeartbeat) -
     ))
 }
 
+// A draft is a working copy of the group. `write` adds a record to it, and applies that record at once.
 impl Draft {
     /// Marks a member as absent, and frees the tasks that it was revoking.
     pub(super) fn suspend_member(&mut self, id: &Str) {

@@ -12,9 +12,11 @@ use super::member::{Task, TaskSets};
 use super::record::Entry;
 use super::topology::Planned;
 
+// A draft is a working copy of the group. `write` adds a record to it, and applies that record at once.
 impl Draft {
-    /// Brings the target to the group epoch. A group that runs no task does not wait for the assignment interval.
-    /// The target is the assignment toward which all members move. `planned` has the task counts of the topology.
+    /// Computes a new target, the assignment toward which all members move, if the group epoch is ahead of it. It does
+    /// so at most once per assignment interval, unless no member has a task in its target. `planned` has the task
+    /// counts of the topology, and `wall_ms` is the current time.
     pub(super) fn update_target(&mut self, planned: &Planned, options: &StreamsOptions, wall_ms: i64) {
         let group = &self.group;
         if group.epoch <= group.target_epoch {
@@ -38,6 +40,7 @@ impl Draft {
         for (id, target) in ids.into_iter().zip(targets) {
             // Only a changed target needs a record.
             if self.group.targets.get(&id).is_none_or(|old| **old != target) {
+                // `to_target` converts the tasks to the value of the record.
                 self.write(Entry::Target(id, Some(target.to_target())));
             }
         }

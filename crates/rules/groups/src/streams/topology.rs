@@ -11,7 +11,8 @@ use crate::Topics;
 
 /// The maximum number of tasks of a group. Its target assignment must fit into one record batch.
 const MAX_TASKS: i64 = 50_000;
-/// The maximum number of entries in all copartition groups of a topology.
+/// The maximum number of entries in all copartition groups of a topology. An entry takes two bytes in the record but a
+/// topic's name in memory, so the limit on the record's size does not suffice.
 const MAX_COPARTITIONED_TOPICS: usize = 10_000;
 /// The maximum length of a subtopology id, which every assignment record repeats.
 const MAX_SUBTOPOLOGY_ID_BYTES: usize = 255;
@@ -27,7 +28,7 @@ pub(super) struct Topology {
     pub(super) subtopologies: Vec<Subtopology>,
     /// The ids of the subtopologies that read each source or repartition topic.
     pub(super) readers: BTreeMap<Str, Vec<Str>>,
-    /// All topics that it needs.
+    /// The topics that it reads, and its changelogs.
     pub(super) topics: BTreeSet<Str>,
     /// Its estimated memory, including that of its plan.
     pub(super) bytes: usize,
@@ -73,6 +74,7 @@ impl Topology {
     pub(super) fn from_value(value: &StreamsGroupTopologyValue) -> Topology {
         let mut topology = Topology { epoch: value.epoch, ..Topology::default() };
         for stored in &value.subtopologies {
+            // `detached` copies the id, so that it does not keep the buffer of the request or of the log allocated.
             let id = stored.subtopology_id.detached();
             let subtopology = subtopology(stored);
             for name in inputs(&subtopology) {
@@ -183,7 +185,8 @@ fn size(value: &StreamsGroupTopologyValue, item_bytes: usize) -> usize {
     value.subtopologies.iter().map(of_subtopology).sum()
 }
 
-/// Checks a topology that a member sent. The error is the message for STREAMS_INVALID_TOPOLOGY.
+/// Checks a topology that a member sent. It is stored as one record, whose size `max_bytes` limits. The error is the
+/// message for STREAMS_INVALID_TOPOLOGY.
 pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> Result<(), String> {
     if value_bytes(value) > max_bytes {
         return Err(format!(

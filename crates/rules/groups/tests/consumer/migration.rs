@@ -359,6 +359,23 @@ fn classic_member_that_replaces_a_static_consumer_downgrades_the_group() {
 }
 
 #[test]
+fn member_that_downgrades_the_group_leads_only_if_it_can_skip_the_assignment() {
+    for (can_skip, leader, member_count) in [(false, "", 0), (true, "b", 1)] {
+        let mut on = Coordinated::with_topics(&[("t", 4)]);
+        let mut a = Client::static_one("a", "one", &["t"]);
+        settle(&mut on, &mut [&mut a]);
+        let classic = Classic { instance_id: Some(Str::from("one")), ..Classic::new("b") };
+        let join = JoinGroup { supports_skipping_assignment: can_skip, ..classic.join() };
+
+        let Answer::Join(response) = on.told(Command::Join(join)) else { panic!("not a join") };
+        assert_eq!(response.error, ErrorCode::None);
+        assert_eq!(response.leader.as_str(), leader);
+        assert_eq!(response.members.len(), member_count);
+        assert_eq!(response.skip_assignment, can_skip);
+    }
+}
+
+#[test]
 fn group_that_is_downgraded_before_it_is_stable_rebalances() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     classic_pair(&mut on);

@@ -371,6 +371,18 @@ fn end(committed: bool) -> Command {
 }
 
 #[test]
+fn pending_offsets_of_a_recreated_topic_stay() {
+    let mut play = Play::new(GroupOptions::default());
+    let mut command = CommitOffsets { transaction: Some(PRODUCER), ..commit("t", 5) };
+    command.topics[0].topic_id = Uuid::from_bytes([2; 16]);
+    play.ask("in transaction", commits(command));
+    let topics = vec![DeletedTopic { name: Str::from("t"), topic_id: Uuid::from_bytes([1; 16]) }];
+    play.ask("deleted", Command::TopicsDeleted(topics));
+    play.ask("commits", end(true));
+    assert!(play.coordinator.offset("g", "t", 0).is_some());
+}
+
+#[test]
 fn a_transaction_commits_its_offsets_or_leaves_none() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("commits", commits(commit("t", 5)));

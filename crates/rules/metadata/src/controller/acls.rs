@@ -53,7 +53,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
 
     for acl in command.acls {
         let checked = check(&acl);
-        // The lookup ignores the id, so the record gets its real one only if the ACL does not exist yet.
+        // `acl_id` finds an equal ACL whatever its id, so the record gets a real id only if the ACL is new.
         let new = record(Uuid::ZERO, &acl);
         if checked.is_ok() && draft.image().acl_id(&new).is_none() {
             created += 1;
@@ -128,13 +128,13 @@ fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
     candidates.take(visits_left + 1).count() > visits_left
 }
 
-/// Returns the deleted ACLs for each filter. No record is written until all filters have been checked against the
-/// limits.
+/// Returns the deleted ACLs for each filter. `draft` collects the metadata records of this request. It gets none until
+/// all filters have been checked against the limits, so several filters can match the same ACL.
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
     let reject_all =
         |message: String| vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
 
-    // One filter is always allowed, whatever it visits.
+    // A visit is the comparison of one ACL with one filter. A single filter is always allowed, however many it needs.
     if command.filters.len() > 1 && visits_too_many(draft, &command.filters) {
         let message = "Too many filters for the current number of ACLs: send fewer filters per request, or give each \
                        a resource name and a principal.";
@@ -145,7 +145,8 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
     let mut repeated_bytes = 0;
     let mut results = Vec::new();
     for filter in &command.filters {
-        // `entry` is `None` for an ACL with a code of a later version, which no filter matches.
+        // `acl_candidates` narrows the search by the filter's name and principal. `entry` converts a stored ACL, and is
+        // `None` if it has a code that only a later version knows. No filter matches such an ACL.
         let candidates = draft.image().acl_candidates(filter).filter_map(|stored| Some((stored.id, entry(stored)?)));
         let matching: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
         for (id, acl) in &matching {

@@ -47,15 +47,17 @@ pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> R
     Ok(ProducerIdBlock { first, length: PRODUCER_ID_BLOCK_LENGTH })
 }
 
-/// Continues at a random producer id that no other cluster uses. A second call changes nothing.
+/// Moves the next producer id to a random one, which other clusters are unlikely to use. A second call changes nothing.
+/// It runs when a mirror, which copies topics from another cluster, is removed: Apache Kafka may then start on these
+/// nodes.
 ///
-/// Mirrored batches keep the source's producer ids. Apache Kafka ignores the marker that ends them, so it would take
-/// the batches of a local producer with the same id for duplicates.
-/// The marker is the control batch with which a mirror resets the producer state when its topic becomes writable.
+/// Mirrored batches keep the source's producer ids. When a mirrored topic becomes writable, a control batch resets its
+/// producer state. Apache Kafka ignores that batch, so it would take the batches of a local producer with the same id
+/// for duplicates.
 pub(super) fn leave_common_range(draft: &mut Draft<'_>, random: &mut Random) {
     let next = draft.image().next_producer_id();
-    // A restore from a backup raises the next id to a multiple of `RESTORED_PRODUCER_IDS`, so each restore starts a new
-    // common range. An id beyond that range shows that the jump has been made.
+    // A restore from a backup raises the next id to a multiple of `RESTORED_PRODUCER_IDS` (2^40), so each restore
+    // starts a new common range. An id beyond that range shows that the jump has been made.
     let since_restore = next % RESTORED_PRODUCER_IDS;
     if since_restore >= RANGE_LENGTH {
         return;

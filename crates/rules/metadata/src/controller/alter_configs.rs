@@ -115,7 +115,8 @@ pub(super) fn alter_each<C>(
     results
 }
 
-/// Validates the configs that result from the changes, and only then writes the records.
+/// Validates the configs that result from the changes, and only then adds the records to `draft`. That collects the
+/// metadata records of the request, and its `image()` is the cluster's metadata with those records applied.
 pub(super) fn change(
     draft: &mut Draft<'_>,
     resource: &ConfigResource,
@@ -133,15 +134,15 @@ pub(super) fn change(
         };
     }
 
-    // The controller's own values override the request's changes of the same keys.
+    // The configs that the backup needs override the request's changes of the same keys.
     for (name, value) in backup_configs(draft, resource, &present, &configs) {
         changes.retain(|(changed, _)| *changed != name);
         changes.push((name.clone(), Some(value.clone())));
         configs.insert(name, value);
     }
 
-    // The config rules check the resulting configs as a whole, then each new value, and last the step from the old
-    // configs. That step can imply further values, which are stored too.
+    // `options().configs` are the rules for each key. They check the resulting configs as a whole, then each new value,
+    // and last the step from the old configs. That step can imply further values, which are stored too.
     check_amount(resource, &present, &configs)?;
     draft.options().configs.check_change(resource, &present, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
@@ -159,8 +160,9 @@ pub(super) fn change(
     }
 
     let changes_min_in_sync = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS);
-    // `follow_change` compares the minimum before and after these records, and makes them one metadata transaction with
-    // the changes of the partitions.
+    // A mark is a position in the draft, with the metadata at that point. `follow_change` compares the effective
+    // `min.insync.replicas` at the mark with the new one, and updates the affected partitions, such as their eligible
+    // leader replicas, in one metadata transaction with these records.
     let before = changes_min_in_sync.then(|| draft.mark());
     for (name, value) in changes {
         // An unchanged broker config is written again, so that brokers reload the file that it names.
@@ -175,9 +177,10 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The further configs that put a topic into the backup, the cluster's copy in an object store. They apply to a topic
-/// with a service's state, such as a Streams changelog, and keep any topic there under `vltava.backup.all.topics`.
-/// A mirrored topic is only tiered until its switch, when it stops copying its source and becomes writable.
+/// The further configs that put a topic into the backup, the cluster's copy in an object store, or keep it there.
+///
+/// A topic with a service's state, such as a Streams changelog, gets them by default. With `vltava.backup.all.topics`,
+/// any other topic that is in the backup keeps them, although the change omits them.
 ///
 /// `present` are the topic's configs before the change, and `configs` those after it.
 pub(super) fn backup_configs(
@@ -246,7 +249,7 @@ fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value:
     value.map_or(Ok(()), |value| check_value(name, value))
 }
 
-/// Is the value short enough to be a configuration?
+/// Checks that a config value has at most `MAX_CONFIG_VALUE_LENGTH` bytes. `name` is only for the error message.
 pub(super) fn check_value(name: &str, value: &str) -> Result<(), Refusal> {
     if value.len() <= MAX_CONFIG_VALUE_LENGTH {
         return Ok(());

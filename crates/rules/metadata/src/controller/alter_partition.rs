@@ -73,7 +73,7 @@ pub struct AlteredTopic {
 pub struct AlteredPartition {
     /// The partition's number.
     pub partition: i32,
-    /// The partition's state after the request, or the error that left it unchanged.
+    /// The partition's state after the request, or an error. Only NEW_LEADER_ELECTED comes with a change.
     pub result: Result<PartitionState, Refusal>,
 }
 
@@ -137,6 +137,8 @@ fn alter_one(
         return Ok(state_of(partition));
     };
 
+    // `changed` is the partition with the record applied. The draft keeps the record even if an error is returned
+    // below.
     let changed = partition.changed(&record);
     let deposed = record.leader != NO_LEADER_CHANGE && record.leader != sender;
     draft.push_partition_change(Some(record));
@@ -144,8 +146,8 @@ fn alter_one(
         let message = "The change completed a reassignment, which elected another leader.";
         return Err(Refusal::new(ErrorCode::NewLeaderElected, message));
     }
-    // After a restore from a backup, whichever replica started first leads. The preferred replica takes over as soon as
-    // it is in the ISR, and the call then returns true.
+    // After a restore from a backup, whichever replica started first leads, so leadership may be uneven. With automatic
+    // leader rebalancing, the preferred replica takes over as soon as it is in the ISR, and the call then returns true.
     if super::rebuilt::elect_preferred(draft, &topic, wanted.partition, &changed) {
         return Err(Refusal::new(ErrorCode::NewLeaderElected, "The preferred replica leads the restored partition."));
     }
@@ -230,7 +232,7 @@ fn check_broker_health(
     partition: &PartitionRegistration,
     wanted: &NewPartitionState,
 ) -> Result<(), Refusal> {
-    // `is_stopped` is true for a replica whose broker reports one of those two problems.
+    // `is_stopped` is true for a replica whose broker reports one of those two problems, unless it only suspects it.
     let replicas = super::fitness::Replicas::of(draft, topic, partition);
     let mut joining = wanted.isr.iter().map(|member| member.broker_id).filter(|id| !partition.isr.contains(id));
     match joining.find(|&id| replicas.is_stopped(id)) {

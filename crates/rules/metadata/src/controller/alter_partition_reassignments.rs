@@ -53,6 +53,8 @@ pub struct ReassignedPartition {
     pub result: Result<(), Refusal>,
 }
 
+/// Returns one result for each partition. `draft` collects the records, and its image is the metadata with them
+/// applied.
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterPartitionReassignments) -> Vec<ReassignedTopic> {
     let mut altered = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
@@ -86,6 +88,7 @@ fn alter_one(
 }
 
 /// Starts a reassignment to the `target` replicas. It replaces one that is in progress.
+/// `number` is the partition's number, and `may_change_factor` allows another replication factor.
 fn begin(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -94,7 +97,8 @@ fn begin(
     target: &[NodeId],
     may_change_factor: bool,
 ) -> Result<(), Refusal> {
-    // The replica count may differ from that of the topic's other partitions.
+    // The target must name distinct, registered brokers, each with a log directory that is not cordoned. Its replica
+    // count may differ from that of the topic's other partitions.
     let required_count = None;
     check_chosen_replicas(draft.image(), target, required_count)?;
 
@@ -109,8 +113,9 @@ fn begin(
         return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
     }
 
-    // The plan has the target and the outgoing replicas together, and lists those to add and to remove. There is no
-    // record if nothing changes.
+    // The plan has the target and the outgoing replicas together, and lists those to add and to remove. `change` is an
+    // editable copy of the partition. `into_record` completes the reassignment at once if all target replicas are in
+    // the ISR, and gives no record if nothing changes.
     let plan = reassignment::plan(partition, target);
     let mut change = draft.change(topic, number, partition);
     change.replicas = plan.replicas;
@@ -132,6 +137,8 @@ fn cancel_reassignment(
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "The partition is not being reassigned."));
     }
 
+    // The replicas and the ISR without the added replicas. If only added replicas were in sync, the first original one
+    // forms the ISR. Records may be lost then, or if there is no leader and an added replica may have the only copy.
     let (replicas, isr, may_lose_records) = reassignment::reverted(partition);
     if replicas.is_empty() {
         return Err(Refusal::new(
@@ -150,6 +157,7 @@ fn cancel_reassignment(
     change.isr = isr;
     change.adding_replicas.clear();
     change.removing_replicas.clear();
+    // Building the record elects another leader if the current one was an added replica.
     let record = change.into_record();
     draft.push_partition_change(record);
     Ok(())

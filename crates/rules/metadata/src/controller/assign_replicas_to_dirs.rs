@@ -60,6 +60,7 @@ pub struct AssignedTopic {
 }
 
 /// Records the directory of each replica, and then updates the ISRs and leaders of the affected partitions.
+/// `draft` collects the metadata records, and its image is the metadata with them applied.
 pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Result<Vec<AssignedDirectory>, Refusal> {
     if !draft.image().metadata_version().has_directories() {
         let message =
@@ -67,6 +68,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
     }
 
+    // The whole request fails unless the broker is registered with this epoch.
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
     let topics = command.directories.iter().flat_map(|directory| &directory.topics);
     let assignments: usize = topics.map(|topic| topic.partitions.len()).sum();
@@ -78,8 +80,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
     // The assigned replicas by the state of their directory, each as a topic id and a partition number.
     let mut online = Vec::new();
     let mut offline = Vec::new();
-    // The replicas that the broker reports in the reserved directory LOST while another broker leads. They can be
-    // fetched again from that leader.
+    // A broker gives up a replica, such as a corrupt one, by reporting it under the reserved directory id LOST. These
+    // are such replicas of partitions that another broker leads, from which they can be fetched again.
     let mut given_up = Vec::new();
     let mut assigned = Vec::with_capacity(command.directories.len());
     for DirectoryAssignment { directory, topics } in command.directories {
@@ -108,9 +110,10 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
 
     // A clean departure takes the replica out of the ISR, but lets it stay an eligible leader replica (ELR).
     remove_from_partitions(draft, broker.id, Departure::Clean, &offline);
-    // An unclean departure removes it from the ELR too. A replica that stayed there could not be fetched again, and the
-    // ISR would stay too small.
+    // An unclean departure removes it from the ELR too. A broker does not discard a replica that may be elected, so one
+    // that stayed there would not be fetched again, and the ISR would stay too small.
     remove_from_partitions(draft, broker.id, Departure::Unclean, &given_up);
+    // A partition without a leader may have been waiting for one of the replicas that are online.
     elect_where_leaderless(draft, &online);
     Ok(assigned)
 }

@@ -1,6 +1,7 @@
 //! Applies `vltava.backup.all.topics`: to a new topic when it is created, and to existing topics on a timer.
 //!
-//! The backup is the cluster's copy in an object store. A topic gets there through configs that make it diskless.
+//! The backup is the cluster's copy in an object store. A topic gets there through configs that make it diskless, so
+//! that the brokers upload its records as they arrive.
 
 use std::time::Duration;
 
@@ -42,8 +43,8 @@ pub(super) fn added_configs(draft: &Draft<'_>, name: &str, configs: &Configs) ->
     all_topics::added_configs(name, configs, has_local_retention)
 }
 
-/// Puts existing topics into the backup. A topic that cannot be changed raises the condition `topic-not-backed-up`.
-/// A condition is a problem that the cluster reports to the operator. `soft` is the controller's in-memory state.
+/// Puts existing topics into the backup, if the periodic check is due. `draft` collects the metadata records to write,
+/// and its image has them applied. `soft` is the controller's in-memory state.
 pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if now.monotonic < soft.next_backup_check {
         return;
@@ -73,12 +74,16 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
         }
 
         let changes = added_configs(draft, name, configs).into_iter().map(|(key, value)| (key, Some(value))).collect();
+        // `roll_back` discards the records that the draft gets after this mark.
         let mark = draft.mark();
+        // A topic whose configs conflict with the added ones is skipped. The brokers find it, and report the condition
+        // `topic-not-backed-up` to the operator.
         if alter_configs::change(draft, &resource, changes).is_err() {
             draft.roll_back(mark);
             continue;
         }
-        // The memory limit for configs is reached, so further topics would fail too.
+        // This fails if the new configs exceed `vltava.metadata.memory.bytes`. Further topics would then fail too. The
+        // changes of the earlier topics stay.
         if draft.check_growth(&before).is_err() {
             draft.roll_back(mark);
             return;
@@ -91,7 +96,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
             return;
         }
     }
-    // Changes are checked again, because their records may not be committed.
+    // Only an image without changes is remembered, because the records of changes may fail to commit.
     soft.backup_checked = (changed_topics == 0).then(|| Box::new(before));
 }
 

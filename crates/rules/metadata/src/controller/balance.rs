@@ -1,4 +1,5 @@
-//! The balancer's moves. They are ordinary reassignments with a private tagged field, which holds the reason.
+//! The moves of the balancer, the part of the controller that spreads replicas and leaders over the brokers. They are
+//! ordinary reassignments with a private tagged field, which holds the reason.
 //!
 //! The balancer plans on another thread, from an older image. So each change names the partition epoch that it was
 //! planned for, and the rules that protect records are checked again here.
@@ -60,7 +61,7 @@ pub enum BalanceStep {
     Elect,
 }
 
-/// `broker_value` reads the cluster-wide config, or else the controller's own file.
+/// Whether the balancer is on: by the cluster-wide config, or else by the controller's own file.
 fn is_enabled(image: &ClusterImage, options: &ControllerOptions) -> bool {
     broker_value(image, options, BALANCER_ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
@@ -97,6 +98,8 @@ pub(super) fn balance(draft: &mut Draft<'_>, changes: Vec<Balance>) -> Vec<Resul
 }
 
 /// Applies one change, if the partition is still in the state for which it was planned.
+/// `draft` has the metadata image, and collects the records to append. `draining` lists the brokers that the balancer
+/// is emptying.
 fn balance_one(draft: &mut Draft<'_>, change: Balance, is_enabled: bool, draining: &[NodeId]) -> Result<(), Refusal> {
     let outdated = || Refusal::new(ErrorCode::InvalidUpdateVersion, "The partition has changed since the plan.");
     let topic = draft.image().topic_by_id(change.topic_id).cloned().ok_or_else(outdated)?;
@@ -124,6 +127,8 @@ fn balance_one(draft: &mut Draft<'_>, change: Balance, is_enabled: bool, drainin
         BalanceStep::Elect => {
             let mut election = draft.change(&topic, change.partition, partition);
             election.election = Election::Preferred;
+            // `into_record` runs the election. There is no record, and no error, if the preferred replica already leads
+            // or cannot take over.
             let record = election.into_record();
             draft.push_partition_change(record);
             Ok(())
@@ -171,6 +176,7 @@ fn start(
     target: &[NodeId],
     reason: i8,
 ) {
+    // The planned list has the target replicas first, followed by those to remove once the move completes.
     let plan = reassignment::plan(partition, target);
     let only_reorders = plan.adding.is_empty() && plan.removing.is_empty();
     let mut change = draft.change(topic, number, partition);
@@ -180,6 +186,7 @@ fn start(
     change.replicas = plan.replicas;
     change.adding_replicas = plan.adding;
     change.removing_replicas = plan.removing;
+    change.is_balancers_target = true;
 
     let mut record = change.into_record();
     // A new order is complete at once, so there is no running reassignment to mark as the balancer's.

@@ -7,8 +7,11 @@
 //! | An eligible replica reports | The election waits for |
 //! |---|---|
 //! | [`Completeness::Complete`] | no other replica |
-//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one of three if writes need two or its machine has restarted |
+//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and in some cases a second log |
 //! | neither | every replica that could hold more |
+//!
+//! With three or more replicas, a single intact log waits for a second one if `min.insync.replicas` is above 1, or if
+//! its machine has restarted.
 //!
 //! Without a complete or intact replica, an operator must decide in three cases. Every replica that was given all
 //! committed records (`image/holders.rs`) has a new disk or is unregistered. Or `min.insync.replicas` replicas have new
@@ -20,10 +23,11 @@
 //! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
 //! that election is unclean.
 //!
-//! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica
-//! has.
+//! A log that lacks segments is elected without an operator only if it lacks just its first ones, and has every record
+//! that any other replica has.
 //!
-//! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
+//! A broker that sends reports lists a feature in its registration. If a replica is on a broker without that feature,
+//! Kafka's rules apply to the partition.
 //!
 //! An *eligible* replica is in the ISR or among the eligible leader replicas (ELR). A *holder* was given every
 //! committed record, but may have lost some since. The metadata assigns a replica whose log is lost to
@@ -311,7 +315,8 @@ pub(super) struct Comparison<'c> {
 }
 
 impl<'c> Comparison<'c> {
-    /// Sorts the replicas by what their current reports show. `key` is the topic id and the partition number.
+    /// Classifies the replicas as `known`, `incomplete` or `unknown` by their current reports. An incomplete one can be
+    /// unknown too. `key` is the topic id and the partition number. `election` matters only for a `Partial` log.
     pub fn new(
         candidates: &'c Candidates<'c>,
         reports: &'c Reports,
@@ -340,12 +345,12 @@ impl<'c> Comparison<'c> {
                 comparison.original.push(broker.id);
             }
 
-            // Without a leader, the last one is the only entry of `last_known_elr`. Without the ELR feature, it is the
-            // last member of the ISR.
+            // While a partition has no leader, the metadata keeps its last leader as the only entry of
+            // `last_known_elr`. Without the ELR feature, it stays as the only member of the ISR.
             let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
             match reported {
-                // The replaced log may hold more than this one, so only an unclean election takes its end at face
-                // value.
+                // The corrupt log that this one replaces may hold more records, so only an unclean election relies on
+                // the reported end.
                 Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
                     comparison.unknown.push(broker)
                 }
@@ -370,8 +375,9 @@ impl<'c> Comparison<'c> {
                 // The log cannot be read, but its end is known.
                 Some((log, report)) if log.end_offset > 0 => {
                     let is_lost = partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST);
-                    // The broker can serve this log without the missing segments. Only its offsets and epochs are
-                    // compared, so it gets the neutral values for the other fields.
+                    // If the metadata has marked this log as lost, and the report says that it only lacks segments, the
+                    // broker can serve it without them. Only its offsets and epochs are compared, so it gets the
+                    // neutral values for the other fields.
                     if is_lost && let Some(missing) = report.incomplete.get(&key) {
                         let replica = Known {
                             id: broker.id,
@@ -409,7 +415,8 @@ impl<'c> Comparison<'c> {
             }
         }
 
-        // An unreadable log counts as unknown only if it ends after all the known ones.
+        // An unreadable log counts as unknown, and so can make the election wait, only if it ends after all the known
+        // ones and may therefore have records that they lack.
         let furthest_known = comparison.known.iter().map(Known::position).max();
         for (broker, position) in unreadable {
             if furthest_known.is_none_or(|furthest| position > furthest) {
@@ -457,8 +464,9 @@ impl<'c> Comparison<'c> {
             return Some(incomplete);
         }
 
-        // The remaining choices may lose records. `Forced` is an operator's request and waits for nothing. `Unclean`
-        // comes from the topic's config, and waits for the reports of the active brokers.
+        // The remaining choices may lose records, so the clean elections `Preferred` and `Online` wait. `Forced` is an
+        // operator's request and waits for nothing. `Unclean` comes from the topic's config, and waits for the reports
+        // of the active brokers.
         match election {
             Election::Forced => self.best_incomplete().or_else(|| self.best(&can_lead)),
             Election::Unclean if !self.is_report_due => self.best(&can_lead),
@@ -503,8 +511,10 @@ impl<'c> Comparison<'c> {
 
         let lacking_start = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
         lacking_start.map(|(replica, _)| replica).find(|replica| {
-            // A whole log that is as long starts later only because of retention or a deletion.
+            // A whole log that reaches as far is preferred. If it starts later, that is due to retention or a deletion.
             let is_needed = self.known.iter().all(|whole| whole.position() < replica.position());
+            // `can` would reject every incomplete replica, because its directory is lost. So an active broker is
+            // enough.
             is_needed && self.candidates.image.is_active(replica.id) && self.all().all(|other| replica.includes(other))
         })
     }
@@ -646,6 +656,7 @@ impl<'c> Comparison<'c> {
     }
 
     /// The replicas that cannot stay eligible beside this leader, because what they lack may have been committed.
+    /// A complete log has lost nothing, so it is not among them even if it is shorter.
     pub fn behind(&self, leader: NodeId) -> Vec<NodeId> {
         let Some(leader) = self.known.iter().find(|replica| replica.id == leader) else { return Vec::new() };
         let uncertain = self.known.iter().filter(|replica| replica.log.completeness != Completeness::Complete);

@@ -50,8 +50,8 @@ pub struct Activated {
     pub aborted_transaction: bool,
 }
 
-/// `draft` collects the records to write. `soft` is the controller's in-memory state, which starts again with a session
-/// for each broker.
+/// Handles `Command::Activate`. `draft` collects the records to write, and its image already includes them. `soft` is
+/// the controller's in-memory state, which starts again with a session for each broker.
 pub(super) fn activate(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Activate) -> Activated {
     let aborted_transaction = draft.image().in_transaction();
     if aborted_transaction {
@@ -78,6 +78,7 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
     }
 
     draft.push(feature_record(&Str::from_static(METADATA_VERSION), bootstrap.metadata_version.level()));
+    // Level 0 means that a feature is off, which needs no record. The metadata version has just been written.
     for (name, level) in bootstrap.features.iter().filter(|(name, level)| *level != 0 && *name != METADATA_VERSION) {
         draft.push(feature_record(name, *level));
     }
@@ -85,8 +86,9 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
         draft.push(record);
     }
 
-    // Eligible leader replicas need a cluster-wide `min.insync.replicas`, which comes from this controller's file.
-    // Restored metadata may have one already, and that stays.
+    // Eligible leader replicas (KIP-966) need a cluster-wide `min.insync.replicas`, which is taken from this
+    // controller's configuration file. The draft's image includes the records above, so a value from restored metadata
+    // is found, and stays.
     let has_cluster_minimum = draft.image().config(&ConfigResource::cluster(), MIN_IN_SYNC_REPLICAS).is_some();
     if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 && !has_cluster_minimum {
         let value = Str::from(draft.options().min_in_sync_replicas.to_string());

@@ -8,7 +8,7 @@
 //! | unfenced | to be fenced and to shut down | shut down |
 //! | unfenced | to be fenced | fenced |
 //! | unfenced | to shut down | leaving, if it leads anything; otherwise shut down |
-//! | leaving | anything | shut down, once it leads nothing and every active broker has read what moved its leaders away |
+//! | leaving | anything | shut down, once it leads nothing and every active broker has read its leader changes |
 //!
 //! The decision that lets a broker shut down also fences it.
 
@@ -65,7 +65,8 @@ enum State {
 }
 
 /// Moves the broker to its next state, records changes of its log directories, and renews its session. `draft` collects
-/// the records, and `soft` is the controller's in-memory state.
+/// the metadata records and has the image with them applied. `soft` is the controller's in-memory state, which is not
+/// replicated. It fails with `STALE_BROKER_EPOCH` unless the broker is registered with the heartbeat's epoch.
 pub(super) fn heartbeat(
     draft: &mut Draft<'_>,
     soft: &mut Soft,
@@ -75,11 +76,14 @@ pub(super) fn heartbeat(
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
     // The metadata offset of the active broker that is furthest behind.
     let lowest_active_offset = soft.lowest_active_offset(draft.image());
-    // A hint is a report that a broker is down before its session expires. This heartbeat proves such a hint false.
+    // A hint is a report that a broker is down before its session expires. If one has fenced this broker, the heartbeat
+    // proves it false, and further hints about the broker are ignored for a while.
     soft.hints.on_heartbeat(&broker, now);
+    // This creates a session if the broker has none for its present epoch.
     let session = soft.session(&broker, now);
 
-    // The broker is caught up once it has read its own registration.
+    // The broker is caught up once it has read its own registration. If another controller wrote that, its offset is
+    // unknown, and an upper bound is derived from the image and the end of the log.
     let is_caught_up =
         command.current_metadata_offset >= session.registration_offset(draft.image(), command.next_offset);
     let present = present_state(&broker, session);
@@ -94,7 +98,9 @@ pub(super) fn heartbeat(
     take_directories_offline(draft, &command);
     cordon_directories(draft, &command);
 
+    // The session is looked up again, because `unfence` has borrowed `soft`.
     let session = soft.session(&broker, now);
+    // With `is_running`, even a fenced broker counts as alive until its session expires.
     session.is_running = next != State::ShutDown;
     session.last_heard = now.monotonic;
     session.metadata_offset = command.current_metadata_offset;
@@ -160,7 +166,7 @@ fn next_state(
 
 /// Unfences a broker, and elects leaders for the partitions that were waiting for it.
 fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &BrokerRegistration) {
-    // If a hint had fenced the broker, unclean elections were waiting for it. That wait ends here.
+    // If a hint that it is down had fenced the broker, unclean elections were waiting for it. That wait ends here.
     soft.hints.release(draft, broker.id);
     // In this field, -1 unfences, 1 fences, and 0 changes nothing.
     let record = BrokerRegistrationChangeRecord { fenced: -1, ..change_of(broker) };
@@ -195,6 +201,7 @@ fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     let concerned = draft.partitions_where(|partition| {
         partition.isr.contains(&broker.id) && partition.directory_of(broker.id).is_some_and(|dir| lost.contains(&dir))
     });
+    // A clean departure lets these replicas stay eligible leader replicas.
     remove_from_partitions(draft, broker.id, Departure::Clean, &concerned);
 
     // An empty list would mean no change. A broker without any directory is about to stop anyway.

@@ -17,7 +17,7 @@ use crate::Refusal;
 use crate::image::quota::{CLIENT_ID, IP, USER};
 use crate::image::{QuotaEntity, QuotaKey};
 
-/// The most limits that one request may change.
+/// The maximum number of quotas that one request may change.
 pub const MAX_QUOTA_CHANGES_PER_REQUEST: usize = 10_000;
 
 /// The tolerance within which a value counts as an integer.
@@ -50,7 +50,9 @@ pub struct AlteredQuotas {
     pub result: Result<(), Refusal>,
 }
 
-/// Returns one result for each entity. `draft` collects the records, and a validation rolls it back at the end.
+/// Returns one result for each distinct entity, in sorted order. An invalid entity does not affect the others, but a
+/// request with too many changes fails for all. `draft` collects the records to write. With `validate_only`, they are
+/// discarded at the end, by rolling it back to the position that `mark` has returned.
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterClientQuotas) -> Vec<AlteredQuotas> {
     let before = draft.mark();
     let change_count: usize = command.entries.iter().map(|entry| entry.changes.len()).sum();

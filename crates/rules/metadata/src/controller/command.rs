@@ -18,17 +18,19 @@ pub enum Command {
     /// A broker registers in place of the registration with this epoch, which is the last one that it has read; -1 if
     /// it has read none. The response is `RegisterBroker`.
     ReplaceBroker(RegisterBroker, i64),
-    /// The same for a broker whose logs are intact although that process did not shut down cleanly.
+    /// The same if the earlier process did not shut down cleanly, but the broker's logs pass their checks.
     ReplaceIntactBroker(RegisterBroker, i64),
-    /// A heartbeat with the broker's logs that have no leader. The response is `BrokerHeartbeat`.
+    /// A heartbeat with a report on the broker's replicas of leaderless partitions. The response is `BrokerHeartbeat`.
     HeartbeatWithLogs(BrokerHeartbeat, LogReport),
     /// A broker reports that it is alive, and the state that it requests.
     BrokerHeartbeat(BrokerHeartbeat),
     /// A hint that a broker is down before its session expires.
     FenceBroker(FenceBroker),
-    /// These brokers cannot reach each other, and all others can. The response is `NoOp`.
+    /// These brokers cannot reach each other, and all others can. Elections prefer replicas that their followers can
+    /// reach. The response is `NoOp`.
     SetBrokenLinks(BrokenLinks),
-    /// What the nodes have reported about their fitness. The response is `NoOp`.
+    /// The problems that the nodes report about themselves, such as a hung disk. Leadership then moves to replicas
+    /// without such a problem. The response is `NoOp`.
     SetFitness(FitnessReports),
     /// Removes a broker's registration permanently.
     UnregisterBroker(NodeId),
@@ -52,7 +54,7 @@ pub enum Command {
     AlterPartition(AlterPartition),
     /// Starts and cancels reassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
-    /// The balancer starts and cancels moves.
+    /// The balancer, which spreads replicas and leaders over the brokers, starts and cancels its reassignments.
     Balance(Vec<Balance>),
     /// Replicas have moved to other directories.
     AssignReplicasToDirs(AssignReplicasToDirs),
@@ -74,7 +76,7 @@ pub enum Command {
     RenewDelegationToken(ChangeDelegationToken),
     /// Expires a delegation token.
     ExpireDelegationToken(ChangeDelegationToken),
-    /// Changes a mirror and its topics. The response is `NoOp`.
+    /// Changes a mirror, which copies topics from another cluster, and those topics. The response is `NoOp`.
     UpdateMirror(Box<wire::MirrorUpdate>),
     /// Records the cluster's object store. The response is `NoOp`.
     RememberStore(Box<crate::image::StoreClaim>),
@@ -119,7 +121,7 @@ pub enum Answer {
     AlterConfigs(Vec<AlterConfigsResult>),
     /// To `IncrementalAlterConfigs`: one result for each entry, in request order.
     IncrementalAlterConfigs(Vec<AlterConfigsResult>),
-    /// To `ElectLeaders`: the partitions of the request; of all, those that needed an election.
+    /// To `ElectLeaders`: the named partitions or, for a request about all, those that needed an election.
     ElectLeaders(Vec<ElectedTopic>),
     /// To `AlterPartition`.
     AlterPartition(Result<Vec<AlteredTopic>, Refusal>),
@@ -147,12 +149,12 @@ pub enum Answer {
     RenewDelegationToken(Result<TimestampMs, Refusal>),
     /// To `ExpireDelegationToken`: the new expiry time.
     ExpireDelegationToken(Result<TimestampMs, Refusal>),
-    /// To `NoOp`.
+    /// To `NoOp`, and to the other commands that return no data.
     NoOp(Result<(), Refusal>),
 }
 
-/// Runs a command and returns its response. The command pushes its records to `draft`, and may change `soft`, the
-/// controller's in-memory state.
+/// Runs a command and returns its response. The command pushes its records to `draft`, which also applies them to a
+/// copy of the metadata image. It may change `soft`, the controller's state that is only in memory.
 pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
     match command {
         Command::Activate(request) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, request))),

@@ -81,7 +81,7 @@ impl ConfigRules for AnyConfig {
     }
 
     fn effective_topic_configs(&self, configs: &Configs, _: &ClusterImage) -> Vec<EffectiveConfig> {
-        // Source 1 is Kafka's code for a config that is set on the topic.
+        // These rules know no defaults, so only the topic's overrides are reported. Source 1 is Kafka's code for those.
         let set = configs.iter().map(|(name, value)| EffectiveConfig {
             name: name.clone(),
             value: Some(value.clone()),

@@ -68,8 +68,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     results
 }
 
-/// Adds partitions to one topic. `partitions_left` is the number that the request may still create, and is reduced by
-/// those added.
+/// Adds the records of one topic's new partitions to `draft`, whose `image` is the cluster's metadata.
+/// `partitions_left` is the number that the request may still create, and is reduced by those added.
 pub(super) fn extend(
     draft: &mut Draft<'_>,
     more: &MorePartitions,
@@ -94,8 +94,11 @@ pub(super) fn extend(
     }
 
     let additional = wanted - present;
+    // This enforces the request's limit and the cluster's, `vltava.max.partitions`.
     check_capacity(draft, &topic.name, additional, *partitions_left)?;
+    // New partitions get as many replicas as partition 0 has, after any reassignment in progress.
     let factor = topic.replication_factor();
+    // Without a manual assignment, the replicas are placed round-robin over the racks and their brokers.
     let partitions = match &more.assignments {
         None => place_partitions(draft, additional, factor, random)?,
         Some(assignments) => chosen_partitions(draft, assignments, additional, factor)?,
@@ -122,6 +125,7 @@ fn chosen_partitions(
     }
     let chosen = assignments.iter().map(|replicas| {
         check_chosen_replicas(draft.image(), replicas, Some(factor))?;
+        // The active replicas form the ISR, and the first of them leads.
         new_partition(draft.image(), replicas.clone()).ok_or_else(|| {
             invalid(format!("None of the brokers {replicas:?} is active: all are fenced or shutting down."))
         })

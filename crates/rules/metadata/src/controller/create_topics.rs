@@ -106,8 +106,9 @@ pub(super) fn duplicate_names<'n>(names: impl Iterator<Item = &'n Str>) -> BTree
     names.filter(|name| !seen.insert(*name)).cloned().collect()
 }
 
-/// Validates one topic, and only then writes its records. `partitions_left` is the number of partitions that the
-/// request may still create, and is reduced by this topic's.
+/// Validates one topic, and only then adds its records to `draft`, so a rejected topic leaves none. `draft.image()` is
+/// the cluster's metadata with the records so far applied, so it has the earlier topics of the request.
+/// `partitions_left` is the number of partitions that the request may still create, and is reduced by this topic's.
 pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     topic: &NewTopic,
@@ -121,12 +122,14 @@ pub(super) fn create_topic(
     } else {
         chosen_partitions(draft, topic, *partitions_left)?
     };
+    // Both branches have rejected a topic with more partitions than are left.
     *partitions_left -= partitions.len();
 
     let mut topic_id = random.uuid();
     while draft.image().topic_by_id(topic_id).is_some() {
         topic_id = random.uuid();
     }
+    // The response lists all configs with their defaults, but only those in `configs` are stored.
     let created = CreatedTopic {
         topic_id,
         num_partitions: partitions.len() as i32,
@@ -207,13 +210,14 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
             let message = format!("Configuration '{name}' of a new topic has no value.");
             return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         };
+        // This checks only the value's length.
         check_value(name, value)?;
         configs.insert(name.clone(), value.clone());
     }
 
     let resource = ConfigResource::topic(&topic.name);
-    // A topic with a service's state, such as a Streams changelog, gets those by default. The empty map stands for its
-    // earlier configs.
+    // A topic with a service's state, such as a Streams changelog, gets the backup's configs by default. The empty map
+    // stands for its earlier configs.
     configs.extend(backup_configs(draft, &resource, &Configs::new(), &configs));
 
     // `vltava.backup.all.topics` makes every other topic diskless too. A topic whose configs are valid only without
@@ -231,6 +235,7 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
 
 /// Checks a new topic's configs together, and adds those that they imply.
 fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: Configs) -> Result<Configs, Refusal> {
+    // A topic without configs has no values of its own to check together.
     if !configs.is_empty() {
         draft.options().configs.check(resource, &configs)?;
     }
@@ -238,6 +243,7 @@ fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: C
     for (name, value) in draft.options().configs.check_transition(resource, &Configs::new(), &configs)? {
         configs.insert(name, value);
     }
+    // `check` also runs on values that are stored already. `check_new` has the rules for newly stored values only.
     for (name, value) in &configs {
         draft.options().configs.check_new(ConfigResourceType::TOPIC, name, value)?;
     }
@@ -309,8 +315,7 @@ fn spread_partitions(
     place_partitions(draft, count, factor, random)
 }
 
-/// New partitions with replicas where the placer puts them.
-/// The placer assigns replicas round-robin over the racks and their brokers.
+/// New partitions, whose replicas are assigned round-robin over the racks and their brokers.
 pub(super) fn place_partitions(
     draft: &Draft<'_>,
     count: usize,

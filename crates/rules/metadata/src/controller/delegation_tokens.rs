@@ -64,6 +64,7 @@ pub struct TokenTimes {
 
 /// Creates a token. It expires after `delegation.token.expiry.time.ms` unless it is renewed, and at the end of its
 /// maximum lifetime at the latest.
+/// `draft` collects the metadata records of the controller's current decision, and has the image with them applied.
 pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationToken) -> Result<TokenTimes, Refusal> {
     if !draft.image().metadata_version().has_delegation_tokens() {
         let message = "The current metadata.version does not support delegation tokens.";

@@ -12,7 +12,7 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ConfigResource;
 
-/// The topic key with which the controller rejects a deletion. Only a request that names it changes it.
+/// The topic config that makes the controller reject a deletion. An AlterConfigs request that omits it keeps it.
 pub const PROTECTION: &str = "vltava.deletion.protection.enable";
 
 /// Deletes topics.
@@ -88,8 +88,8 @@ fn is_protected(draft: &Draft<'_>, name: &Str) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// Finds the name and the id of the selected topic. An `Ok` result here means only that the topic exists and deletions
-/// are enabled.
+/// Finds the name and the id of the selected topic in the draft's metadata. An `Ok` result here means only that the
+/// topic exists and that `delete.topic.enable` is true.
 fn resolve(draft: &Draft<'_>, selector: TopicSelector) -> DeleteTopicsResult {
     let TopicSelector { name, topic_id } = selector;
     let refused = |name, topic_id, code, message: &str| DeleteTopicsResult {

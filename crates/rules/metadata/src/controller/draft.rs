@@ -52,6 +52,8 @@ impl Mark {
 }
 
 impl<'c> Draft<'c> {
+    /// Starts a draft without records. `suspects` are the fenced brokers that may be alive, for which unclean elections
+    /// wait. The public fields start empty, and callers fill them from the controller's in-memory state.
     pub fn new(image: &ClusterImage, options: &'c ControllerOptions, suspects: Vec<NodeId>) -> Draft<'c> {
         Draft {
             image: image.clone(),
@@ -158,7 +160,7 @@ impl<'c> Draft<'c> {
             && self.image.feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
     }
 
-    /// The effective value of a config that a topic can inherit from the cluster.
+    /// A topic's own value of a config, or else the cluster-wide one. `None` if the metadata has neither.
     pub fn topic_config(&self, topic: &str, name: &str) -> Option<&Str> {
         let own = self.image.config(&ConfigResource::topic(topic), name);
         own.or_else(|| self.image.config(&ConfigResource::cluster(), name))
@@ -178,8 +180,8 @@ impl<'c> Draft<'c> {
         set.map_or(self.options.unclean_leader_election, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it and no suspect is
-    /// awaited.
+    /// A change that starts from the partition's current state. The caller edits it, and `into_record` then holds the
+    /// election. That may be unclean if the topic allows it and no suspect is awaited.
     pub fn change<'d>(
         &'d self,
         topic: &'d Topic,

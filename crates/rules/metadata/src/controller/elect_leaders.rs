@@ -95,8 +95,9 @@ fn elect_all(draft: &mut Draft<'_>, election_type: ElectionType) -> Vec<ElectedT
     elected
 }
 
-/// Holds the election for one partition, and pushes its record to `draft`. Fails if none is needed, or no suitable
-/// replica can lead.
+/// Holds the election for one partition, and pushes its record to `draft`, which collects the records for the metadata
+/// log. Fails if no election is needed, or no suitable replica can lead. A replica is unfit if its broker has reported
+/// a problem, such as a hung disk.
 fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, number: i32) -> Result<(), Refusal> {
     let topic = draft.image().topic(name).cloned();
     let found = topic.as_ref().and_then(|topic| Some((topic, topic.partitions.get(&number)?)));
@@ -115,15 +116,16 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     let mut change = draft.change(topic, number, partition);
     change.election = match election_type {
         ElectionType::Preferred => Election::Preferred,
-        // An operator's unclean election waits for no replica, unlike one that the topic's config allows.
+        // An automatic unclean election waits for a broker that was fenced before its session expired, because it may
+        // be alive and have all records. `Forced` does not.
         ElectionType::Unclean => Election::Forced,
     };
-    // A record can also change only the lists of replicas that have the committed records. It elects a leader only
-    // if `leader` is not negative: -1 means no leader, and -2 no change.
+    // `into_record` holds the election. Its record may change other fields without electing a leader, and is then
+    // dropped: a `leader` of -1 means no leader, and -2 no change.
     let mut record = change.into_record().filter(|record| record.leader >= 0);
     if election_type == ElectionType::Unclean && record.is_none() {
-        // The last resort for a topic in the object store: a replica on a replaced disk leads, and rebuilds its log
-        // from the store.
+        // The last resort for a topic in the object store: a replica whose disk was replaced leads with an empty log,
+        // and rebuilds it from the store. This gives no record while another replica may still have its log.
         record = super::rebuilt::elect_on_new_disk(draft, topic, number, partition);
     }
     // The call returns whether there was a record.

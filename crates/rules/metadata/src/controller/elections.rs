@@ -14,9 +14,11 @@
 //! shrinks to the leader, and the leader is marked as recovering. The last known leader is considered only if eligible
 //! replicas are enabled, both sets are empty, and exactly one is known.
 //!
-//! Unclean choices wait while a broker that only a hint has fenced could do better (`hints.rs`).
+//! A hint is a report that a broker is down before its session has expired (`hints.rs`). Unclean choices wait while a
+//! broker that only a hint has fenced could lead without data loss.
 //!
-//! Where all replicas report their logs, `best_log.rs` replaces every choice outside the live ISR.
+//! If a partition has no leader or an empty ISR, and the brokers of all its replicas report their logs, `best_log.rs`
+//! compares the logs and chooses instead.
 
 use state_machine::Now;
 use types::{NO_NODE, NodeId};
@@ -26,7 +28,7 @@ use super::draft::Draft;
 use super::soft::Soft;
 use crate::image::{ClusterImage, PartitionRegistration};
 
-/// The maximum number of partitions that one periodic pass changes. The next pass handles the rest.
+/// The maximum number of preferred elections in one periodic pass. The next pass handles the rest.
 pub(super) const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 /// Which replicas an election considers, and in which order.
@@ -38,7 +40,7 @@ pub(super) enum Election {
     Online,
     /// As `Online`, otherwise the first that can.
     Unclean,
-    /// An unclean election that an operator has requested. It waits for no replica.
+    /// An unclean election that an operator has requested. It does not wait for a broker that a hint has fenced.
     Forced,
 }
 
@@ -52,8 +54,10 @@ pub(super) struct Candidates<'e> {
     pub isr: &'e [NodeId],
     /// The eligible leader replicas: they have all committed records although they left the ISR.
     pub eligible: &'e [NodeId],
-    /// Brokers that depart in this change. They must not be elected, although they may still be registered as active.
+    /// The broker that departs in this change, and the one that may have lost records. They must not be elected,
+    /// although they may still be registered as active.
     pub never: [Option<NodeId>; 2],
+    /// False if eligible replicas are disabled, or while the election waits for a broker that a hint has fenced.
     pub may_elect_last_known_leader: bool,
 }
 
@@ -87,6 +91,7 @@ impl Candidates<'_> {
 
     /// The last leader, if it can lead and no replica is known to have all committed records.
     fn last_known_leader(&self) -> Option<NodeId> {
+        // Despite its name, `last_known_elr` holds the leader that the partition had when it became leaderless.
         match self.partition.last_known_elr[..] {
             [leader] if self.may_elect_last_known_leader && self.isr.is_empty() && self.eligible.is_empty() => {
                 self.can(leader).then_some(leader)
@@ -125,7 +130,8 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
 pub(super) enum Departure {
     /// It keeps all its records.
     Clean,
-    /// It did not shut down cleanly, but its files pass their checks. That counts only where logs are compared.
+    /// It did not shut down cleanly, but its files pass their checks. This counts as `Clean` where elections compare
+    /// the replicas' logs, and as `Unclean` elsewhere.
     Intact,
     /// It may have lost records that were not flushed to disk.
     Unclean,
@@ -141,7 +147,8 @@ pub(super) fn remove_from_isrs(draft: &mut Draft<'_>, broker: NodeId, departure:
     remove_from_partitions(draft, broker, departure, &concerned);
 }
 
-/// The same for the partitions named.
+/// Does what `remove_from_isrs` does, but only in the `concerned` partitions, each a topic id and a number.
+/// `draft` has the metadata records of the current decision, and an image with them applied.
 pub(super) fn remove_from_partitions(
     draft: &mut Draft<'_>,
     broker: NodeId,
@@ -158,8 +165,8 @@ pub(super) fn remove_from_partitions(
         // The broker may still be registered as active, so the election must exclude it explicitly.
         change.never = Some(broker);
 
-        // The departing replica stays eligible only if it is trusted to have kept its records. `are_compared` says
-        // whether elections compare the logs that the replicas report.
+        // The departing replica stays eligible only if it is trusted to have kept its records. `are_compared` is true
+        // if there are several replicas and their brokers report their logs, so that an election can choose the best.
         let is_compared = || are_compared(draft.image(), &partition.replicas);
         let is_trusted = match departure {
             Departure::Clean => true,
@@ -167,12 +174,14 @@ pub(super) fn remove_from_partitions(
             Departure::Unclean => false,
         };
         if !is_trusted {
+            // This keeps the broker out of the eligible replicas.
             change.unclean_shutdown = Some(broker);
         }
 
-        // The remaining members are probably down too: the controller has not heard from them lately. If the brokers
-        // failed together, all of them are complete. A smaller ISR would leave only the last eligible, so the ISR is
-        // emptied at once and all stay eligible.
+        // If the remaining members are silent (no recent heartbeat), they are probably down too. If the brokers failed
+        // together, all of them have every committed record. Removing them one by one could leave only the last ones
+        // eligible, so the ISR is emptied at once and all stay eligible. That needs the feature of eligible leader
+        // replicas (KIP-966), and an election that chooses among them by their logs.
         let are_silent = change.isr.iter().all(|id| draft.silent.contains(id));
         if are_silent && draft.keeps_eligible_replicas() && is_compared() {
             change.isr.clear();
@@ -196,7 +205,8 @@ pub(super) fn elect_where_leaderless(draft: &mut Draft<'_>, concerned: &[(types:
         let Some(partition) = topic.partitions.get(number).filter(|partition| !partition.has_leader()) else {
             continue;
         };
-        // A change without any edits still runs the election. There is no record if nothing changes.
+        // A change without any edits still runs the election, which may be unclean if the topic allows that. There is
+        // no record if nothing changes.
         let record = draft.change(&topic, *number, partition).into_record();
         draft.push_partition_change(record);
     }

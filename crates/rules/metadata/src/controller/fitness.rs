@@ -1,7 +1,8 @@
 //! Moves leadership and ISR membership from a broker that cannot work to fitter replicas.
 //!
-//! A replica is *fitter* if it has no problem itself, and has passed its own test for each cause of the unfit one. So
-//! a fault that all replicas share moves nothing. A broker that sends no reports, such as Apache Kafka, counts as fit.
+//! A replica is *fitter* if it has no comparable problem, and has passed its own test for each cause of the unfit one.
+//! So a fault that all replicas share moves nothing. A broker that sends no reports, such as Apache Kafka, counts as
+//! fit. A *denied store* means that the object store rejects a broker's writes.
 //!
 //! | cause | leadership moves | leaves the ISR |
 //! |---|---|---|
@@ -41,6 +42,7 @@ impl FitnessReports {
     /// Whether another active broker is free of this node's worst problem.
     /// It is false if the node has no problem.
     pub fn has_fit_peer(&self, image: &ClusterImage, node: NodeId) -> bool {
+        // The node need not be a broker, so its report is not matched with a broker registration as in `of`.
         let Some(report) = self.0.get(&node).filter(|report| !report.problems.is_empty()) else { return false };
 
         // Established problems are worse than the others, and among those the ones that stop the node.
@@ -215,6 +217,7 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: 
 }
 
 /// Moves the leadership to a fitter replica and removes stopped members from the ISR, as far as each is possible.
+/// `number` is the partition's index. A resulting record is added to `draft`, which collects the records of a decision.
 fn relieve_unfit_replicas(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &PartitionRegistration) {
     let replicas = Replicas::of(draft, topic, partition);
     let smaller_isr = replicas.smaller_isr(draft.min_in_sync_replicas(topic, partition));
@@ -225,9 +228,10 @@ fn relieve_unfit_replicas(draft: &mut Draft<'_>, topic: &Topic, number: i32, par
         return;
     }
 
+    // `change` builds a PartitionChangeRecord, and starts from the partition's current state.
     let mut change = draft.change(topic, number, partition);
-    // `unreachable` lists the replicas that an election takes last, such as those that followers cannot connect to. A
-    // successor among them is used only if there is no other.
+    // Building the record holds an election. It takes the replicas in `unreachable` last, such as those that followers
+    // cannot connect to. A successor among them is used only if there is no other.
     if successors.iter().any(|id| !change.unreachable.contains(id)) {
         successors.retain(|id| !change.unreachable.contains(id));
     }
@@ -239,6 +243,7 @@ fn relieve_unfit_replicas(draft: &mut Draft<'_>, topic: &Topic, number: i32, par
         change.isr = isr;
     }
 
+    // The record is `None` if nothing changes, and then nothing is pushed.
     let record = change.into_record();
     draft.push_partition_change(record);
 }

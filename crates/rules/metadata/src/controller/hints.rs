@@ -131,21 +131,24 @@ pub(super) fn best_replicas(partition: &PartitionRegistration) -> impl Iterator<
     known.into_iter().chain(fallback).flatten().copied()
 }
 
-/// Handles `Command::FenceBroker`. Returns whether the hint fenced the broker.
-/// `draft` collects the records, and `soft` is the controller's in-memory state.
+/// Handles a hint, which arrives as `Command::FenceBroker`. Returns whether it has fenced the broker.
+/// `draft` collects the metadata records of this decision, and `soft` is the controller's in-memory state.
 pub(super) fn fence_on_hint(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: FenceBroker) -> bool {
+    // The hint is ignored if the broker is not registered with this epoch.
     let Ok(broker) = draft.broker_with_epoch(command.broker_id, command.broker_epoch) else { return false };
     if broker.fenced || !soft.hints.admit(draft.image(), broker, now) {
         return false;
     }
 
+    // This is when the broker's session expires without a further heartbeat. The broker is a suspect until then.
     let session_end = soft.session_end(broker, draft.options(), now);
-    // The broker becomes a suspect before it is fenced, so that the elections which follow already wait for it. A
-    // canary is a deliberate bug that only tests turn on.
+    // The broker becomes a suspect before it is fenced, so that the elections which follow already wait for it. The
+    // draft has its own copy of the suspects. A canary is a deliberate bug that only tests turn on.
     if !types::canary::planted("hint-elects-uncleanly") {
         soft.hints.suspects.insert(command.broker_id, session_end);
         draft.set_suspects(soft.hints.suspects());
     }
+    // This also removes the broker from its ISRs, and elects new leaders for its partitions.
     fence(draft, command.broker_id);
     true
 }

@@ -98,7 +98,8 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> 
     })
 }
 
-/// The key's value after the operation. `None` removes the key.
+/// The key's value after the operation. `None` removes the key. `draft` has the controller's options, and the metadata
+/// image with the records of the current request applied.
 fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange) -> Result<Option<Str>, Refusal> {
     if change.operation == ConfigOperation::Delete {
         return Ok(None);
@@ -111,6 +112,7 @@ fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange
         return Ok(Some(value.clone()));
     }
 
+    // `rules` has the types and the defaults of the keys for each kind of resource.
     let rules = &draft.options().configs;
     if !rules.is_list(resource.kind, &change.name) {
         let message =

@@ -21,8 +21,8 @@ use crate::image::{ClusterImage, ConfigResource, ConfigResourceType, PartitionRe
 
 /// The size of the smallest ISR with which one of these replicas would commit records as the leader.
 ///
-/// Without eligible leader replicas, each broker can have its own value. One in a broker's properties file is unknown
-/// here, so it counts as 1.
+/// Without eligible leader replicas, each broker can have its own value. A value in a broker's properties file is
+/// unknown here, so it counts as 1.
 pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, replicas: &[NodeId]) -> usize {
     let value_of = |resource: ConfigResource| image.config(&resource, MIN_IN_SYNC_REPLICAS)?.trim().parse().ok();
     let of_broker = |id: &NodeId| value_of(ConfigResource::broker(*id)).or_else(|| value_of(ConfigResource::cluster()));
@@ -32,16 +32,19 @@ pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, repli
     configured.unwrap_or(1).min(replicas.len())
 }
 
-/// Updates the partitions after the setting of this resource has changed, or the feature has. `before` marks the
-/// start of that change.
+/// Adds the partition changes that must accompany a change of `min.insync.replicas` on `resource`. For a change of the
+/// ELR feature, `resource` is the cluster. `draft` has the records of the current decision and the image with them
+/// applied, and `before` is its state before the change.
 pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &ConfigResource) {
     let topics: Vec<_> = match resource.kind {
         ConfigResourceType::TOPIC => draft.image().topic(&resource.name).into_iter().cloned().collect(),
+        // The cluster-wide default is a broker resource too, and any topic can inherit such a value.
         ConfigResourceType::BROKER => draft.image().topics().cloned().collect(),
         _ => Vec::new(),
     };
 
-    // Only Vltava registers the balancer feature, so a controller without it is taken for Apache Kafka.
+    // Only Vltava registers the feature flag of its partition balancer, so a controller without it is taken for Apache
+    // Kafka.
     let has_kafka_controller = draft.image().controllers().values().any(|node| !has_balancer(&node.features));
     let mut has_changed_partitions = false;
     for topic in topics {
@@ -54,8 +57,11 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
             // A canary is a deliberate bug that only tests turn on.
             let is_raised =
                 minimum(draft.image()) > minimum(before.image()) && !types::canary::planted("raise-not-announced");
-            // Building the record drops the holders without which the leader can commit under the new minimum.
-            if is_raised || has_holders_outside_isr(partition) {
+            // `into_record` drops the holders outside the ISR if the leader can commit without them under the new
+            // minimum, and returns `None` if nothing changes. After a raise there is always a record, so that the
+            // partition epoch increases.
+            // It also ends a move of the balancer that has waited for a larger ISR.
+            if is_raised || has_holders_outside_isr(partition) || partition.balancer_reason.is_some() {
                 let mut change = draft.change(&topic, *number, partition);
                 change.bumps_partition_epoch = is_raised;
                 let record = change.into_record();
@@ -65,6 +71,7 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
     }
 
     if has_changed_partitions {
+        // This turns all records since `before` into one metadata transaction with this name.
         draft.make_atomic(before, "Change of min.insync.replicas or of the ELR feature");
     }
 }

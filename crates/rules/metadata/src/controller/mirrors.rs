@@ -41,6 +41,7 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
         set(draft, &resource, &setting.name, setting.value.clone())?;
     }
 
+    // The broker supplies the seed for the random choices, such as the ids of new topics and ACLs.
     let mut random = Random::new(u128::from_be_bytes(update.seed.to_bytes()));
     let mut partitions_left = MAX_PARTITIONS_PER_REQUEST;
     for topic in &update.topics {
@@ -71,8 +72,9 @@ fn outdated() -> Refusal {
     Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again")
 }
 
-/// Stores the mirror's state of one topic, and creates the local topic or changes its configs and partition count.
-/// `partitions_left` is the number of partitions that the update may still create.
+/// Stores the mirror's state of one topic (`topic.entries`), and creates the local topic or changes its ordinary
+/// configs (`topic.configs`) and partition count. `partitions_left` is the number of partitions that the update may
+/// still create. `draft.image()` is the cluster's metadata with the records so far applied.
 fn update_topic(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -94,7 +96,8 @@ fn update_topic(
         // The topic starts without the state that an earlier mirror has left.
         clear(draft, &resource);
     }
-    // The state comes first. A large decision takes several batches, and the topic must not be writable in between.
+    // The state comes first, because it makes the topic read-only. The records of a large update take several batches,
+    // and a broker that has applied only the first ones must not accept writes to the topic.
     for entry in &topic.entries {
         set(draft, &resource, &entry.name, entry.value.clone())?;
     }
@@ -125,8 +128,9 @@ fn update_topic(
     let Some(state) = draft.image().read_only_topic(name) else { return Ok(()) };
     set(draft, &resource, key::TOPIC_ID, Some(local.id.to_string().into()))?;
 
-    // Local leaders must have higher epochs than all mirrored batches. A PartitionChangeRecord can only add 1 to the
-    // leader epoch, so the whole partition is written again.
+    // Local leaders must have higher epochs than all mirrored batches, so the state names the lowest leader epoch
+    // that they may use. A PartitionChangeRecord can only add 1 to the leader epoch, so the whole partition is written
+    // again, with the next partition epoch as for any change.
     let leader_epoch = state.first_local_epoch();
     let version = draft.image().metadata_version();
     for (number, partition) in local.partitions.iter().filter(|(_, partition)| partition.leader_epoch < leader_epoch) {

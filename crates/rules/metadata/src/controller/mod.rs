@@ -167,15 +167,18 @@ impl Ledger for Controller {
     type Answer = Answer;
     type Soft = Soft;
 
+    /// Runs a command on a draft, and returns its records with the response, which is sent once they are committed.
+    /// `soft` is the state that is only in memory, such as the brokers' sessions. `ticket` identifies the request.
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
         let mut draft = self.draft(soft);
         let answer = command::execute(&mut draft, soft, now, command);
 
-        // The memory limit covers configs, quotas, ACLs, credentials and tokens. The bootstrap records are exempt.
+        // `check_growth` fails if the records would grow the configs, quotas, ACLs, credentials and tokens beyond
+        // `vltava.metadata.memory.bytes`. The bootstrap records, which `Activate` writes, are exempt.
         if !matches!(answer, Answer::Activate(_))
             && let Err(refusal) = draft.check_growth(&self.image)
         {
-            // No record is written, and each entry that had succeeded gets the error.
+            // No record is written, and each item of the request that had succeeded gets the error.
             return Decision::write(Vec::new(), ticket, answer.refused(&refusal));
         }
         Decision::write(draft.into_records(), ticket, answer)
@@ -195,10 +198,13 @@ impl Ledger for Controller {
     /// Runs the periodic work. Each step checks for itself whether it is due.
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
         let mut draft = self.draft(soft);
+        // A suspect is a broker that was fenced on a hint that it is down. This holds the elections that have waited
+        // for its session to expire.
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::run_periodic_elections(&mut draft, soft, now);
         delegation_tokens::remove_expired(&mut draft, soft, now);
+        // This applies `vltava.backup.all.topics` to the topics that it has not reached yet.
         backup_all::add_existing_topics(&mut draft, soft, now);
         Decision { records: draft.into_records(), answers: Vec::new() }
     }

@@ -64,12 +64,14 @@ impl ControllerOptions {
 }
 
 impl Default for ControllerOptions {
+    /// Kafka's defaults for its keys, without a cluster id or a node id. `AnyConfig` accepts every config.
     fn default() -> Self {
         let mut supported_features = vec![FeatureRange {
             name: Str::from_static(METADATA_VERSION),
             minimum: MetadataVersion::MINIMUM.level(),
             maximum: MetadataVersion::LATEST.level(),
         }];
+        // `FEATURES` has all other features. Their level 0 means off.
         supported_features.extend(FEATURES.iter().map(|feature| FeatureRange {
             name: Str::from_static(feature.name),
             minimum: 0,

@@ -1,15 +1,16 @@
 //! Turns one change of a partition's replicas, ISR or leader into one record.
 //!
-//! Each step builds on the one before. First, a reassignment whose new replicas are all in sync completes. The eligible
-//! leader replicas (ELR) then follow the ISR (KIP-966), a leader is elected (`elections.rs`), and the leader epoch
-//! increases if followers must notice the change. Finally, the fields that differ from the present state go into the
-//! record.
+//! Each step builds on the one before. First, a reassignment completes if the ISR allows that (`reassignment.rs`). The
+//! eligible leader replicas (ELR) then follow the ISR (KIP-966), a leader is elected (`elections.rs`), and the leader
+//! epoch increases if followers must notice the change. Finally, the fields that differ from the present state go into
+//! the record.
 //!
 //! Eligible leader replicas have all committed records although they left the ISR, because the high watermark does not
 //! advance while the ISR is smaller than `min.insync.replicas`. They are kept exactly as long as it is that small: ELR
 //! = (old ISR ∪ old ELR) − new ISR − replicas that shut down uncleanly.
 //!
-//! The holders (`image/holders.rs`) follow the same rule, but an unclean shutdown does not remove one.
+//! The *holders* (`image/holders.rs`) are the replicas that were given every committed record. They follow the same
+//! rule, but an unclean shutdown does not remove one, because its disk may still have the only copy.
 
 use internal_records::PartitionChangeRecord;
 use types::{NO_NODE, NodeId, Uuid};
@@ -25,20 +26,26 @@ use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partitio
 /// A partition's next state, to be filled in and then turned into a record.
 pub(super) struct PartitionChange<'d> {
     image: &'d ClusterImage,
+    /// The latest report of each broker about its logs, which an election without a live ISR compares.
     reports: &'d Reports,
     topic: &'d Topic,
     number: i32,
     partition: &'d PartitionRegistration,
     min_in_sync_replicas: usize,
+    /// Whether the ELR feature is enabled.
     keeps_eligible_replicas: bool,
-    /// A fenced broker that may still be alive could lead without data loss, so unclean elections wait (`hints.rs`).
+    /// Whether the election waits for a *suspect*: a fenced broker that may still be alive. It could lead without data
+    /// loss, so unclean elections wait for it (`hints.rs`).
     awaits_suspect: bool,
+    /// Which replicas may be elected. `Online` keeps the leader or else takes a replica from the ISR or the ELR,
+    /// `Unclean` falls back to any live replica, and `Forced` is an unclean election that an operator has requested.
     pub election: Election,
     /// A broker that must not be elected although it is still registered as active.
     pub never: Option<NodeId>,
     /// A broker that may have lost records, and is therefore no longer an eligible leader.
     pub unclean_shutdown: Option<NodeId>,
-    /// Replicas that are the last clean choice (`reachability.rs`, `fitness.rs`).
+    /// Followers that are elected only if no other clean choice exists, because an ISR member cannot fetch from them
+    /// (`reachability.rs`) or their broker reports a problem (`fitness.rs`).
     pub unreachable: Vec<NodeId>,
     pub isr: Vec<NodeId>,
     pub replicas: Vec<NodeId>,
@@ -49,12 +56,14 @@ pub(super) struct PartitionChange<'d> {
     pub directory: Option<(NodeId, Uuid)>,
     /// There is a record even if nothing else changes.
     pub bumps_partition_epoch: bool,
+    /// The balancer gives the partition these replicas.
+    pub is_balancers_target: bool,
     /// The next ELR.
     eligible: Vec<NodeId>,
     /// The replicas that were given every committed record. `follow_holders` reduces them to those outside the ISR and
     /// the ELR.
     holders: Vec<NodeId>,
-    /// The new leader, if its log lacks segments.
+    /// The new leader, if its log lacks segments. `write_assignment` then changes the replicas' directories.
     incomplete_leader: Option<NodeId>,
 }
 
@@ -91,6 +100,7 @@ impl<'d> PartitionChange<'d> {
             leader_recovery_state: partition.leader_recovery_state,
             directory: None,
             bumps_partition_epoch: false,
+            is_balancers_target: false,
             incomplete_leader: None,
             holders: partition.holders().collect(),
             eligible: partition.eligible_leader_replicas.clone(),
@@ -103,7 +113,7 @@ impl<'d> PartitionChange<'d> {
         self.eligible = last_leader.or(self.eligible.first()).copied().into_iter().collect();
     }
 
-    /// The record of the change; none if nothing changes.
+    /// Runs the steps of the change, including the election, and returns its record; `None` if nothing changes.
     pub fn into_record(mut self) -> Option<PartitionChangeRecord> {
         // The negative values of `leader` and `leader_recovery_state` mean no change.
         let unchanged = PartitionChangeRecord {
@@ -142,10 +152,22 @@ impl<'d> PartitionChange<'d> {
         Some(record)
     }
 
-    /// Removes the outgoing replicas of a reassignment once all target replicas are in the ISR.
+    /// Removes the outgoing replicas of a reassignment once the new ones can take their place.
     fn complete_reassignment(&mut self) {
-        let completed =
-            reassignment::completed(&self.replicas, &self.isr, &self.adding_replicas, &self.removing_replicas);
+        // A change of the assignment can be another client's, which takes the move over.
+        let continues_own_move = self.partition.balancer_reason.is_some()
+            && self.replicas == self.partition.replicas
+            && self.removing_replicas == self.partition.removing_replicas;
+        let is_balancers = continues_own_move || self.is_balancers_target;
+        // The new replica has not fsynced its copy, so it must not be left as the only member.
+        let sufficient_isr = is_balancers.then_some(self.min_in_sync_replicas.max(2));
+        let completed = reassignment::completed(
+            &self.replicas,
+            &self.isr,
+            &self.adding_replicas,
+            &self.removing_replicas,
+            sufficient_isr,
+        );
         if let Some((replicas, isr)) = completed {
             self.replicas = replicas;
             self.isr = isr;
@@ -179,6 +201,8 @@ impl<'d> PartitionChange<'d> {
     /// Elects the leader, writes it to the record if it is another one, and adjusts the ISR, the ELR and the holders.
     /// Returns whether the election was unclean.
     fn elect(&mut self, record: &mut PartitionChangeRecord) -> bool {
+        // The partition's last leader is a fallback for when the ISR and the ELR are both empty. It must wait for a
+        // suspect too, unless an operator forces the election.
         let candidates = Candidates {
             image: self.image,
             partition: self.partition,
@@ -203,14 +227,15 @@ impl<'d> PartitionChange<'d> {
                 self.election,
             );
             let elected = comparison.elect(self.election);
-            // The mark tells followers that the leader has every committed record, so they truncate without keeping a
-            // copy.
+            // The mark tells followers that the leader has every committed record. They then need not save a copy of
+            // the records that they truncate.
             if comparison.is_complete(elected.leader) {
                 crate::image::clean_elections::mark_complete(record);
             }
             self.incomplete_leader = Some(elected.leader).filter(|id| comparison.is_incomplete(*id));
 
-            // A replica whose log ends before the leader's may lack committed records, so it loses its standing.
+            // A replica whose log ends before the leader's may lack committed records, so it is no longer eligible or a
+            // holder.
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
             self.holders.retain(|id| !behind.contains(id));
@@ -234,7 +259,8 @@ impl<'d> PartitionChange<'d> {
         {
             // A clean leader from outside the ISR starts a new ISR alone.
             self.isr = vec![elected.leader];
-            // A leader that can commit alone leaves the others behind. Without the feature, it may have its own minimum.
+            // If the leader can commit alone, the other eligible replicas will miss committed records. Without the ELR
+            // feature, its broker may have a lower `min.insync.replicas` of its own.
             let commits_alone = self.min_in_sync_replicas <= 1 || !self.keeps_eligible_replicas;
             self.eligible.retain(|id| *id != elected.leader && !commits_alone);
         }
@@ -262,7 +288,7 @@ impl<'d> PartitionChange<'d> {
         self.partition.outage_min_in_sync.or(present.filter(|_| are_compared(self.image, &self.replicas)))
     }
 
-    /// Leaves those holders that the record does not name in the ISR or the ELR.
+    /// Reduces `self.holders` to those that are in neither the next ISR nor the next ELR, and that still matter.
     fn follow_holders(&mut self, record: &PartitionChangeRecord) {
         // `self.holders` stays empty at each early return below.
         let isr = record.isr.as_ref().unwrap_or(&self.partition.isr);
@@ -337,7 +363,7 @@ impl<'d> PartitionChange<'d> {
         };
 
         if !self.keeps_eligible_replicas {
-            // An outage that began with the feature still needs to know its last leader.
+            // A last leader that was recorded while the feature was enabled is kept until the partition has a leader.
             if !self.partition.last_known_elr.is_empty() && self.has_leader_after(record) {
                 record.last_known_elr = Some(Vec::new());
             }
@@ -360,7 +386,8 @@ impl<'d> PartitionChange<'d> {
                 // The new leader's log lacks segments, and was assigned to LOST. Its broker opens it and reports the
                 // directory.
                 Some(leader) if id == leader => Uuid::DIRECTORY_UNASSIGNED,
-                // LOST makes a replica save the records before the leader's start, also if it is down now.
+                // The other replicas are assigned to LOST, even those that are down. Each then sets its log aside if
+                // that has records from before the leader's start, so that these are not deleted.
                 Some(_) => Uuid::DIRECTORY_LOST,
                 None => self.directory_of(id),
             };

@@ -19,7 +19,7 @@ use crate::image::{ClusterImage, LeaderRecoveryState, PartitionRegistration};
 /// Assigns the replicas of one partition after another.
 pub(super) struct Placer<'r> {
     racks: Vec<Rack>,
-    /// The balancer drains a registered broker, which means that it moves all replicas away from it.
+    /// Whether the balancer is moving all replicas off some registered broker. Only the error messages use it.
     has_draining: bool,
     /// The number of usable brokers, fenced or not.
     brokers: usize,
@@ -81,6 +81,7 @@ impl<'r> Placer<'r> {
 
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
+            // `below` returns 0 for an empty ring.
             rack.unfenced.start = random.below(rack.unfenced.brokers.len());
             rack.fenced.start = random.below(rack.fenced.brokers.len());
         }
@@ -159,7 +160,8 @@ fn impossible(replication_factor: usize, reason: &str) -> Refusal {
 }
 
 /// Validates a manual replica assignment. `others` is the replica count of the topic's other partitions.
-/// With `None`, any count is allowed.
+/// With `None`, any count is allowed. A fenced broker is accepted, but not one whose log directories are all cordoned,
+/// that is, closed to new replicas.
 pub(super) fn check_chosen_replicas(
     image: &ClusterImage,
     replicas: &[NodeId],
@@ -200,10 +202,12 @@ pub(super) fn check_chosen_replicas(
 }
 
 /// A new partition with these replicas, led by the first active one. `None` if no replica is active.
+/// A replica is active if its broker is unfenced and not shutting down.
 pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Option<PartitionRegistration> {
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| image.is_active(*id)).collect();
     let leader = *isr.first()?;
     Some(PartitionRegistration {
+        // A broker with several log directories chooses one itself, so its entry starts as unassigned.
         directories: replicas.iter().map(|id| directory_for_new_replica(image, *id)).collect(),
         replicas,
         isr,

@@ -20,7 +20,7 @@ use crate::image::PartitionRegistration;
 pub struct BrokenLinks(pub Arc<BTreeMap<(NodeId, NodeId), bool>>);
 
 impl BrokenLinks {
-    /// The followers that a member of the ISR could not fetch from.
+    /// The followers that some member of the ISR cannot reach, and so could not fetch from if they became the leader.
     pub(super) fn unreachable_followers(&self, partition: &PartitionRegistration) -> Vec<NodeId> {
         let is_unreachable = |to: NodeId| partition.isr.iter().any(|&from| self.0.contains_key(&(from, to)));
         partition.replicas.iter().copied().filter(|&id| id != partition.leader && is_unreachable(id)).collect()
@@ -37,7 +37,8 @@ impl BrokenLinks {
     }
 }
 
-/// Replaces the known links, and the leaders that would be left alone or below `min.insync.replicas`.
+/// Stores the reported `links`, and acts on each partition whose ISR has a member that has lost its leader. It
+/// replaces a leader that would be left alone or below `min.insync.replicas`, or else shrinks the ISR.
 /// `draft` collects the records. It has its own copy of the links, and `soft`, the in-memory state, keeps them for
 /// later decisions.
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks) {
@@ -49,14 +50,15 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
     for (topic_id, number) in draft.partitions_where(has_cut_off_member) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
-        // The leader's disk hangs, and no other broker's is known to work. Its threads wait for the disk, and so would
-        // those of a successor.
+        // If the leader's disk hangs, its silence comes from threads that wait for the disk. Unless another broker's
+        // disk is known to work, a successor could do the same, so nothing changes.
         if draft.fitness.shares_hang(draft.image(), partition.leader) {
             continue;
         }
 
-        // The election takes last the members that would be left alone, hence at least 2, or below
-        // `min.insync.replicas`. If the leader is among them, another member replaces it.
+        // Building the record holds an election, which takes the members in `unreachable` last. These are the ones
+        // that, as the leader, would keep an ISR below `min.insync.replicas` or be alone in it, hence at least 2. If
+        // the leader is among them, another member replaces it.
         let required = draft.min_in_sync_replicas(&topic, partition).max(2);
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();
@@ -70,6 +72,7 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
             change.isr.retain(|&id| !links.has_lost_leader(id, partition));
         }
 
+        // The record is `None`, and nothing is written, if neither the leader nor the ISR changes.
         let record = change.into_record();
         draft.push_partition_change(record);
     }

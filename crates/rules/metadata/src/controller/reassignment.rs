@@ -3,6 +3,9 @@
 //! A reassignment adds the new replicas and records which replicas are being added and which will be removed. It is
 //! complete when the ISR, without the replicas to be removed, contains every replica of the target list. The old
 //! replicas are then removed. A reassignment that only changes the order is complete at once.
+//!
+//! The balancer's moves do not wait for a replica that stays, if the ISR is large enough without it. Otherwise two
+//! brokers with full disks, which are both outside the ISR, would each hold up the moves that relieve the other.
 
 use types::{NodeId, Str};
 
@@ -29,12 +32,14 @@ pub(super) fn plan(partition: &PartitionRegistration, target: &[NodeId]) -> Plan
     Plan { replicas, adding, removing }
 }
 
-/// The final replicas and ISR, if a reassignment is in progress and can complete.
+/// The final replicas and ISR, if a reassignment is in progress and can complete. With `sufficient_isr`, it also
+/// completes when the final ISR has all new replicas and at least that many members.
 pub(super) fn completed(
     replicas: &[NodeId],
     isr: &[NodeId],
     adding: &[NodeId],
     removing: &[NodeId],
+    sufficient_isr: Option<usize>,
 ) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
     if adding.is_empty() && removing.is_empty() {
         return None;
@@ -44,7 +49,9 @@ pub(super) fn completed(
     let replicas = staying(replicas);
     let isr = staying(isr);
     let is_complete = !replicas.is_empty() && replicas.iter().all(|id| isr.contains(id));
-    is_complete.then_some((replicas, isr))
+    let has_new_replicas = staying(adding).iter().all(|id| isr.contains(id));
+    let is_sufficient = has_new_replicas && sufficient_isr.is_some_and(|size| isr.len() >= size);
+    (is_complete || is_sufficient).then_some((replicas, isr))
 }
 
 /// The replicas and the ISR after a cancellation, and whether it could lose committed records.
@@ -55,7 +62,7 @@ pub(super) fn reverted(partition: &PartitionRegistration) -> (Vec<NodeId>, Vec<N
     let replicas = staying(&partition.replicas);
     let mut isr = staying(&partition.isr);
 
-    // Only added replicas are in sync. The first original replica then forms the ISR, although it may lack records.
+    // If only added replicas are in sync, the first original replica forms the ISR, although it may lack records.
     let unclean = isr.is_empty() && !partition.isr.is_empty();
     if unclean && let Some(&first) = replicas.first() {
         isr.push(first);

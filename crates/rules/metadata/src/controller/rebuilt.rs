@@ -12,8 +12,8 @@ use crate::image::{PartitionRegistration, Topic};
 /// A restore raises each leader epoch to a multiple of this number, and resets the partition epoch.
 pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
 
-/// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
-/// the leader epoch exceed the partition epoch.
+/// Does the partition still have its first leader since a restore? That is whichever replica started first. Only a
+/// restore makes the leader epoch exceed the partition epoch.
 fn has_first_leader(partition: &PartitionRegistration) -> bool {
     // The first election adds 1 to the multiple.
     partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
@@ -25,7 +25,7 @@ pub(super) fn awaits_first_leader(partition: &PartitionRegistration) -> bool {
     partition.leader_epoch > partition.partition_epoch && partition.leader_epoch % RESTORED_EPOCH_STEP == 0
 }
 
-/// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
+/// Runs after a change of the ISR. Returns true if the preferred replica has replaced the first leader.
 /// The first leader is whichever replica started first after a restore, so leadership may be uneven until then.
 pub(super) fn elect_preferred(
     draft: &mut Draft<'_>,
@@ -39,13 +39,15 @@ pub(super) fn elect_preferred(
 
     let mut change = draft.change(topic, number, partition);
     change.election = Election::Preferred;
-    // A record elects a leader only if `leader` is not negative: -1 means no leader, and -2 no change.
+    // `into_record` runs the election. It has elected a leader only if `leader` is not negative: -1 means no leader,
+    // and -2 no change.
     let record = change.into_record().filter(|record| record.leader >= 0);
     draft.push_partition_change(record)
 }
 
-/// The last resort of an operator's unclean election: a replica whose disk was replaced leads from an empty log.
-/// Returns the election's record, or `None` if the topic is not in the store or a replica may still have its log.
+/// The last resort of an operator's unclean election: a replica whose disk was replaced becomes the leader with an
+/// empty log, which it rebuilds from the store. Returns the election's record. It is `None` if the topic is not in the
+/// store, if a replica may still have its log, or if no such replica can be elected.
 pub(super) fn elect_on_new_disk(
     draft: &Draft<'_>,
     topic: &Topic,
@@ -60,15 +62,17 @@ pub(super) fn elect_on_new_disk(
         return None;
     }
 
-    // The index of each replica whose directory is gone, with another directory of its broker.
+    // The index of each replica whose directory is gone, with another directory of its broker. A replica that the
+    // metadata assigns to `DIRECTORY_LOST`, the marker for a log that is known to be lost, is no candidate.
     let mut replaced = Vec::new();
     for (index, (id, directory)) in partition.replicas.iter().zip(&partition.directories).enumerate() {
         let Some(broker) = draft.image().broker(*id) else { continue };
-        // This replica may have more than the bucket, even if its broker is down.
+        // The broker's last registration still has the replica's directory. So the replica may have more records than
+        // the store, even if its broker is down.
         if broker.has_online_directory(*directory) {
             return None;
         }
-        // `false` sorts first, so this prefers a directory that is not cordoned.
+        // A cordoned directory is meant to take no new replicas. `false` sorts first, so this prefers any other.
         let new_directory = broker.log_dirs.iter().min_by_key(|candidate| broker.cordoned_log_dirs.contains(candidate));
         if let Some(&new_directory) = new_directory
             && *directory != Uuid::DIRECTORY_LOST
@@ -77,7 +81,8 @@ pub(super) fn elect_on_new_disk(
         }
     }
 
-    // Tries each replica as if it were in the new directory. A forced election waits for no other replica.
+    // `into_record` runs an election for each replica as if it were in the new directory. A forced election is an
+    // unclean one that waits for no other replica. A negative `leader` means that it has elected none.
     replaced.into_iter().find_map(|(index, directory)| {
         let mut moved = partition.clone();
         moved.directories[index] = directory;

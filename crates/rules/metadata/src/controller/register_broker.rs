@@ -7,8 +7,9 @@
 //! Another process cannot register an id that has a live session, unless it has one of the earlier process's log
 //! directories. A process locks its directories, so that is the same broker after a restart, and it takes over at once.
 //!
-//! A broker that only a hint has fenced keeps its id until its session would have expired. Otherwise a false hint would
-//! let a process with empty directories take the place of the last replica that has all records.
+//! A *hint* is a report that a broker is down before its session expires. A broker that only a hint has fenced keeps
+//! its id until its session would have expired. Otherwise a false hint would let a process with empty directories take
+//! the place of the last replica that has all records.
 
 use internal_records::MetadataRecord;
 use state_machine::Now;
@@ -72,8 +73,8 @@ pub(super) fn replace(
     register(draft, soft, now, command, departure)
 }
 
-/// Registers a broker and returns its epoch. `soft` is the controller's in-memory state, which has the sessions.
-///
+/// Registers a broker and returns its epoch. `draft` collects the metadata records, and has an image with them applied.
+/// `soft` is the controller's in-memory state, which has the sessions. An incarnation is one process of a broker.
 /// `departure` says whether the earlier process may have lost records. It applies unless that one shut down cleanly.
 pub(super) fn register(
     draft: &mut Draft<'_>,
@@ -106,10 +107,14 @@ pub(super) fn register(
             // counts.
             let clean = earlier.as_ref().is_some_and(|earlier| earlier.epoch == command.previous_broker_epoch);
             let departure = if clean { Departure::Clean } else { departure };
-            // The other brokers that are probably down. No ISR shrinks to these alone.
+            // `silent` has the brokers that are probably down, because their heartbeats are missing. `remove_from_isrs`
+            // shrinks no ISR to these alone.
             draft.silent = soft.silent_brokers(draft.options(), now);
-            // The logs that the earlier process has reported for elections are outdated.
+            // Heartbeats report the logs of partitions without a leader, so that an election can compare them. Those of
+            // the earlier process are outdated.
             soft.reports.remove(&command.broker_id);
+            // This also elects new leaders for the partitions that the earlier process led. Unless its departure was
+            // clean, the broker leaves the eligible leader replicas (ELR) too.
             remove_from_isrs(draft, command.broker_id, departure);
         }
     }
@@ -117,7 +122,7 @@ pub(super) fn register(
     let record = broker.to_record(draft.image().metadata_version());
     draft.push(MetadataRecord::RegisterBroker(record));
     forget_replaced_holders(draft, &broker);
-    // The broker counts as caught up once it has read up to the last of these records.
+    // This starts the session. The broker counts as caught up once it has read up to the last of these records.
     soft.registered(&broker, draft.last_offset(command.next_offset), now);
     Ok(broker.epoch)
 }
@@ -150,7 +155,8 @@ fn check_takeover(
 }
 
 /// A replica on a new disk is about to fetch from its leader. Its partial log must not pass for that of a holder.
-/// A holder is a replica that was given every committed record, and elections rely on that.
+/// A holder is a replica that was given every committed record, and elections rely on that. `ineligible_holders` lists
+/// those outside the ISR and the ELR.
 fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     let concerned = draft.partitions_where(|partition| {
         partition.has_leader()

@@ -4,7 +4,7 @@
 //! The rules are those of Kafka's `ScramControlManager`.
 //!
 //! Vltava adds the rotation: an update that keeps the replaced keys valid for some time, in tagged fields of the new
-//! record. Every other update writes a record without them, and so ends both passwords.
+//! record. Every other update writes a record without them, so that only its own password is valid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,8 +19,8 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ScramKey;
 
-/// The maximum length of a salt, in bytes. Any unauthenticated client can be sent a salt that is as long as a real
-/// user's.
+/// The maximum length of a salt, in bytes. The challenge for an unknown user imitates the length of a real user's salt,
+/// so any unauthenticated client can make the broker generate and send that many bytes.
 const MAX_SALT_BYTES: usize = 1_024;
 
 /// Creates, updates and deletes SCRAM credentials.
@@ -73,6 +73,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredenti
     // All entries are checked before any is written, because a second entry for a user fails the first one too.
     let mut users: BTreeMap<Str, Result<Change, Refusal>> = BTreeMap::new();
     for change in deletions.chain(upsertions) {
+        // `detached` copies the name, so that it does not keep the request's buffer allocated.
         let user = change.key().user.detached();
         match users.get_mut(&user) {
             Some(earlier @ Ok(_)) => {
@@ -146,7 +147,8 @@ fn write(draft: &mut Draft<'_>, now_ms: TimestampMs, change: Change) -> Result<(
     Ok(())
 }
 
-/// Replaces a user's password, and keeps the old one valid for `keep_old_ms`.
+/// Replaces a user's password, and keeps the old one valid for `keep_old_ms`. `draft` has the current metadata, and
+/// collects the new record.
 fn rotate(
     draft: &mut Draft<'_>,
     now_ms: TimestampMs,
@@ -169,8 +171,8 @@ fn rotate(
                        set; rotate again";
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     }
-    // The new password is already the current one. So this is a repeated request, which succeeds, and neither drops the
-    // old password nor extends its life.
+    // A check value is a hash that identifies a password. If the new password is already the current one, this is a
+    // repeated request, which succeeds, and neither drops the old password nor extends its life.
     if current.has_check_value(&new.check_value()) {
         return Ok(());
     }

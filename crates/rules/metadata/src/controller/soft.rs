@@ -101,13 +101,13 @@ impl Soft {
         session.registration_offset = Some(registration_offset);
     }
 
-    /// Drops the session of an unregistered broker.
+    /// Drops the session and the log report of a broker that was unregistered, or whose session has expired.
     pub(super) fn forget(&mut self, broker: NodeId) {
         self.sessions.remove(&broker);
         self.reports.remove(&broker);
     }
 
-    /// The brokers that have sent this controller no heartbeat, or none for half a session.
+    /// The brokers that have sent this controller no heartbeat, have sent none for half a session, or have shut down.
     pub(super) fn silent_brokers(&self, options: &ControllerOptions, now: Now) -> Vec<NodeId> {
         let limit = Duration::from_millis(options.session_timeout_ms.max(0) as u64) / 2;
         let silent = self
@@ -181,8 +181,9 @@ impl Soft {
         self.next_elections = Some(now.monotonic);
     }
 
-    /// When `expire` next has work: a session expires, elections or the checks of tokens or topics are due, or a broker
-    /// has no session yet.
+    /// When `expire`, the controller's periodic work, next has something to do: a session expires, elections or the
+    /// checks of tokens or topics are due, or a broker has no session yet. The result is a time of the monotonic clock,
+    /// or `None` while no broker is registered.
     pub(super) fn deadline(&self, image: &ClusterImage, options: &ControllerOptions) -> Option<Duration> {
         if image.brokers().is_empty() {
             return None;
@@ -197,7 +198,10 @@ impl Soft {
         let elections = self.next_elections.unwrap_or(Duration::ZERO);
         let has_tokens = !image.delegation_tokens().is_empty();
         let token_check = has_tokens.then(|| self.next_token_check.unwrap_or(Duration::ZERO));
+        // This check runs only with `vltava.backup.all.topics`, and adds the existing topics to the backup.
         let backup_check = backup_all::is_on(image, options).then_some(self.next_backup_check);
+        // `hints.deadline` is the next time at which a suspect's session would have expired. A suspect is a broker that
+        // was fenced early, on a report that it is down. Unclean elections can wait for that time.
         let timers = [Some(elections), token_check, backup_check, self.hints.deadline()];
         session_ends.chain(timers.into_iter().flatten()).min()
     }

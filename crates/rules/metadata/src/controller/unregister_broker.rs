@@ -16,14 +16,17 @@ pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: Node
     let Some(broker) = draft.image().broker(broker_id).cloned() else {
         return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("Broker {broker_id} is not registered.")));
     };
-    // Unclean elections may be waiting for this broker if only a hint has fenced it. They wait no longer.
+    // A hint is a report that a broker is down before its session has expired. It delays the unclean elections of the
+    // partitions that the broker could lead. `release` ends that delay.
     soft.hints.release(draft, broker_id);
     // The broker is not expected to return with its records, so it also leaves the eligible leader replicas.
     remove_from_isrs(draft, broker_id, Departure::Unclean);
     let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push(MetadataRecord::UnregisterBroker(record));
-    // Takes its id out of `vltava.balancer.drain`, so that a later broker with this id gets replicas.
+    // `vltava.balancer.drain` lists the brokers from which all replicas are to be moved away. This takes the id out, so
+    // that a later broker with this id gets replicas.
     super::balance::forget_drain(draft, broker_id);
+    // Drops the broker's session and its report about its logs.
     soft.forget(broker_id);
     Ok(())
 }

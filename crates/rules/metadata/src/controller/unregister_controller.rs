@@ -7,8 +7,10 @@ use types::{ErrorCode, NodeId};
 use super::draft::Draft;
 use crate::Refusal;
 
+/// Pushes the record that removes the registration to `draft`, which collects the metadata records of one request.
 /// Returns false if the controller is not registered.
 pub(super) fn unregister(draft: &mut Draft<'_>, controller_id: NodeId) -> Result<bool, Refusal> {
+    // Only the active controller runs this, so `node_id` is its id.
     if controller_id == draft.options().node_id {
         let message = format!("Controller {controller_id} is the active controller: stop it first.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));

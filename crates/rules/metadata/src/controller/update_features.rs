@@ -87,6 +87,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
         }
     }
 
+    // A mark saves the draft's current state, with which `follow_change` compares the result.
     let before = draft.mark();
     for update in updates {
         let switches_on = update.level > 0 && draft.image().feature_level(&update.feature) == 0;
@@ -95,7 +96,8 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
             unify_min_in_sync_replicas(draft);
         }
     }
-    // The feature decides which replicas stay eligible, so the partitions are updated in the same metadata transaction.
+    // The feature decides which replicas outside the ISR stay eligible for election (KIP-966), so `follow_change` adds
+    // the partition changes to the same metadata transaction. With the cluster as the resource, it visits all topics.
     if updates.iter().any(|update| update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION) {
         min_in_sync::follow_change(draft, &before, &ConfigResource::cluster());
     }
@@ -194,11 +196,13 @@ fn unify_min_in_sync_replicas(draft: &mut Draft<'_>) {
     let configured = draft.image().configs().iter();
     let of_single_brokers: Vec<ConfigResource> = configured
         .filter(|(resource, configs)| {
+            // The broker resource with the empty name holds the cluster's defaults.
             resource.kind == ConfigResourceType::BROKER && !resource.name.is_empty() && configs.contains_key(&name)
         })
         .map(|(resource, _)| resource.clone())
         .collect();
     for resource in of_single_brokers {
+        // `None` deletes the key.
         draft.push_config(&resource, &name, None);
     }
 }

@@ -4,8 +4,9 @@
 //! and leaves the image unchanged. This module never panics on one: the caller that replays the log decides how to
 //! handle a corrupt log.
 //!
-//! Texts are stored `detached`: as copies that do not keep the log's buffer alive. Parts of the image are shared with
-//! earlier images, so `Arc::make_mut` copies one before it changes.
+//! Texts are stored `detached`: as copies that do not keep the log's buffer alive. The records of ACLs, credentials and
+//! tokens are cloned as they are. Parts of the image are shared with earlier images, so `Arc::make_mut` copies one
+//! before it changes.
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use super::{
 };
 use crate::MetadataVersion;
 use crate::features::METADATA_VERSION;
+use crate::private_features;
 
 /// A record that contradicts the records before it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +92,7 @@ impl ClusterImage {
             MetadataRecord::ClearElr(record) => self.apply_clear_elr(record),
             MetadataRecord::Config(record) => self.apply_config(record),
             MetadataRecord::ClientQuota(record) => self.apply_quota(record),
+            // The record allocates a block of producer ids. The image keeps only where the next block starts.
             MetadataRecord::ProducerIds(record) => self.next_producer_id = Some(record.next_producer_id),
             MetadataRecord::AccessControlEntry(record) => {
                 let replaced = self.acls.insert(record);
@@ -109,7 +112,8 @@ impl ClusterImage {
             MetadataRecord::RemoveDelegationToken(record) => self.remove_token(&record.token_id),
             MetadataRecord::BeginTransaction(_) => self.begin_transaction()?,
             MetadataRecord::EndTransaction(_) => {
-                // The transaction's records are already applied. Dropping the earlier image makes them visible.
+                // The transaction's records are already applied, but readers see the image from before it for as long
+                // as that is kept.
                 self.before_transaction.take().ok_or(InvalidRecord::NoTransaction)?;
             }
             MetadataRecord::AbortTransaction(_) => {
@@ -128,7 +132,7 @@ impl ClusterImage {
         self.entry_bytes = self.entry_bytes + added.unwrap_or(0) - removed.unwrap_or(0);
     }
 
-    /// Keeps the current image, which stays the visible one until the transaction ends, and returns if it is aborted.
+    /// Saves the current image. It stays the visible one until the transaction ends, and an abort restores it.
     fn begin_transaction(&mut self) -> Result<(), InvalidRecord> {
         if self.in_transaction() {
             return Err(InvalidRecord::TransactionOpen);
@@ -171,7 +175,7 @@ impl ClusterImage {
 
         let name = record.name.detached();
         // Topic names must differ in more than '.' and '_'. This index finds a collision by the name with every '.'
-        // replaced by '_'.
+        // replaced by '_'. A name without either character cannot collide, and has no entry.
         if let Some(unified) = unified_name(&name) {
             self.collision_names.insert((unified, name.clone()), ());
         }
@@ -241,6 +245,11 @@ impl ClusterImage {
                 || !partition.ineligible_holders.is_empty()
         };
 
+        // Kafka counts the clearing as a change of the partition, and a leader with another partition epoch than its
+        // controller cannot change its ISR. Early builds of Vltava wrote this record too, and kept the epoch. A replay
+        // of their logs must arrive at the same epochs as the nodes and the snapshots that have already applied them.
+        let counts_as_change = !private_features::has_early_build(self);
+
         for id in ids {
             let Some(topic) = self.topics.get(&id) else { continue };
             let numbers: Vec<i32> = topic
@@ -259,6 +268,12 @@ impl ClusterImage {
             for number in numbers {
                 if let Some(partition) = topic.partitions.get_mut(&number) {
                     let partition = Arc::make_mut(partition);
+                    // Kafka does not know `ineligible_holders`, so they alone change no epoch.
+                    let changes_in_kafka =
+                        !partition.eligible_leader_replicas.is_empty() || !partition.last_known_elr.is_empty();
+                    if counts_as_change && changes_in_kafka {
+                        partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
+                    }
                     partition.eligible_leader_replicas.clear();
                     partition.last_known_elr.clear();
                     partition.ineligible_holders.clear();

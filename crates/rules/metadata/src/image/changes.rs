@@ -41,7 +41,7 @@ pub struct Changes {
     pub features: Vec<Str>,
     /// Brokers that registered, changed or left.
     pub brokers: Vec<NodeId>,
-    /// Controllers that registered or changed.
+    /// Controllers that registered, changed or were unregistered.
     pub controllers: Vec<NodeId>,
     /// Topics that were created, changed or deleted. The deleted ones come first, so that a name can be reused.
     pub topics: Vec<TopicChange>,
@@ -66,8 +66,8 @@ impl Changes {
         let old = older.published();
         let new = newer.published();
         let mut changes = Changes { producer_ids: old.next_producer_id != new.next_producer_id, ..Changes::default() };
-        // `differences` calls its second closure for each key whose values are not equal by the first, with the old and
-        // the new value.
+        // `differences` calls its second closure for each key that only one map has, or whose values are not equal by
+        // the first closure. It passes the key, the old value and the new value.
         old.features.differences(&new.features, |a, b| a == b, |name, _, _| changes.features.push(name.clone()));
         old.brokers.differences(&new.brokers, same, |id, _, _| changes.brokers.push(*id));
         old.controllers.differences(&new.controllers, same, |id, _, _| changes.controllers.push(*id));

@@ -1,4 +1,5 @@
-//! Which elections certainly kept every committed record. After those, a follower truncates without keeping a copy.
+//! Which elections certainly kept every committed record. After those, a follower need not save a copy of the records
+//! that it truncates.
 //!
 //! A leader from the live ISR has all committed records, under any controller. After an outage, only a replica that
 //! has run ever since or was shut down cleanly is certain to, and a tagged field of the election's record says so.

@@ -16,8 +16,9 @@ use types::NodeId;
 use super::PartitionRegistration;
 
 impl PartitionRegistration {
-    /// How many of the replicas that a reassignment adds may be left out of the replication factor by the leader, when it
-    /// caps `min.insync.replicas`. None may while a holder is outside the ISR, because the leader would commit without it.
+    /// The number of replicas that the leader does not count when it caps `min.insync.replicas` at the replica count.
+    /// They are those that a reassignment adds, so that it does not raise the minimum. The number is 0 while a holder
+    /// is outside the ISR, because the leader would otherwise commit without it.
     pub fn uncounted_replicas(&self) -> usize {
         if self.holders().any(|id| !self.isr.contains(&id)) {
             return 0;

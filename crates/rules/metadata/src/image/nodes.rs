@@ -183,6 +183,7 @@ impl BrokerRegistration {
             fenced: self.fenced,
             in_controlled_shutdown: self.in_controlled_shutdown,
             log_dirs: if version.has_directories() { self.log_dirs.clone() } else { Vec::new() },
+            // The field is nullable, and `from_record` reads null as an empty list.
             cordoned_log_dirs: (version.has_cordoned_directories() && !self.cordoned_log_dirs.is_empty())
                 .then(|| self.cordoned_log_dirs.clone()),
             ..Default::default()

@@ -2,8 +2,8 @@
 //!
 //! Features come first, `metadata.version` before all others, because they say how the rest is to be read. Then nodes,
 //! topics with their partitions, configurations, quotas, producer ids, access control entries, SCRAM credentials,
-//! delegation tokens. Applied to an empty image the records give an equal image. A metadata transaction that is open is
-//! not part of a snapshot.
+//! delegation tokens. Applied to an empty image, the records give an equal image. A metadata transaction that is open
+//! is not part of a snapshot.
 
 use internal_records::client_quota_record::Entity;
 use internal_records::{
@@ -79,9 +79,12 @@ impl ClusterImage {
         })
     }
 
+    /// One record for each quota of each entity, such as the `producer_byte_rate` of a user.
     fn quota_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.client_quotas.iter().flat_map(|(entity, quotas)| {
             quotas.iter().map(move |(key, value)| {
+                // An entity maps each of its types, such as `user` and `client-id`, to a name. `None` stands for the
+                // default of that type.
                 let parts = entity.0.iter().map(|(entity_type, entity_name)| Entity {
                     entity_type: entity_type.clone(),
                     entity_name: entity_name.clone(),

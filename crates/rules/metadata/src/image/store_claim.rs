@@ -1,25 +1,26 @@
-//! The object store that the cluster uses. It is one ConfigRecord of the resource type UNKNOWN, like the state of
-//! mirrors.
+//! The object store that the cluster uses. It is stored as one ConfigRecord with the resource type UNKNOWN
+//! (`RESOURCE_TYPE`), which also holds the state of mirrors.
 
 use internal_records::{ConfigRecord, MetadataRecord};
 
 use super::mirror::RESOURCE_TYPE;
 use super::{ClusterImage, ConfigResource};
 
-/// No topic has a colon in its name.
+/// The record's resource name. It cannot collide with a topic name, which has no colon.
 const RESOURCE: &str = "store:claim";
 const KEY: &str = "claim";
 
-/// Which store the cluster uses, and under which number.
+/// Which object store the cluster uses, and under which incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreClaim {
-    /// The cluster. An earlier release's restore copies the record of another one.
+    /// The claiming cluster. After a restore by an earlier release, it can be the one from which the backup came.
     pub cluster_id: String,
-    /// Rises with every restore and every `vltava store claim`.
+    /// Rises with every restore and every `vltava store claim`. Brokers compare it with that in the store's object
+    /// `vltava/owner`, to detect that the store was taken over.
     pub incarnation: u64,
     /// `vltava.store.url`.
     pub url: String,
-    /// The same with an absolute path.
+    /// The same URL, with the path of a local directory made absolute.
     pub location: String,
     /// `vltava.store.endpoint` of the node that made the claim. Other nodes may reach the store by another one.
     pub endpoint: String,
@@ -37,7 +38,7 @@ impl StoreClaim {
         )
     }
 
-    /// Reads that text. Unknown lines are ignored.
+    /// Parses that text; `None` if a key is missing or the incarnation is no number. Unknown lines are ignored.
     pub fn decode(text: &str) -> Option<StoreClaim> {
         let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         Some(StoreClaim {

@@ -78,7 +78,7 @@ pub struct PartitionRegistration {
     pub leader: NodeId,
     /// Whether the leader still recovers from an unclean election.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Goes up with every election.
+    /// Goes up with every record that names a leader: an election, the loss of the leader, or a replica's removal.
     pub leader_epoch: LeaderEpoch,
     /// Goes up with every change.
     pub partition_epoch: i32,
@@ -95,7 +95,7 @@ pub struct PartitionRegistration {
     /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are
     /// only unknown, as after a snapshot of Apache Kafka.
     pub has_doubtful_election: bool,
-    /// The code of the reason, while the running reassignment is the balancer's.
+    /// While the automatic partition balancer owns the running reassignment, the code of its reason for that move.
     pub balancer_reason: Option<i8>,
 }
 
@@ -160,7 +160,8 @@ impl PartitionRegistration {
             Some(directories) => directories.clone(),
             None => replicas.iter().map(|id| self.directory_of(*id).unwrap_or(Uuid::DIRECTORY_MIGRATING)).collect(),
         };
-        // The holders and `outage_min_in_sync` are the exception: a record without their tagged field clears them.
+        // `ineligible_holders` and `outage_min_in_sync` share one of Vltava's tagged fields, and are the exception: a
+        // record without that field clears them. A recovery state without a known code stays unchanged.
         let mut changed = PartitionRegistration {
             replicas,
             directories,
@@ -188,7 +189,8 @@ impl PartitionRegistration {
             changed.balancer_reason = record.balancer_reason().or(self.balancer_reason.filter(|_| is_same_move));
         }
 
-        // The new leader may lack committed records, so the run of clean elections starts again after its epoch.
+        // An election is doubtful if the new leader may lack committed records: it does not take over from a leader
+        // that had it in the ISR, and the record does not mark the election as clean.
         if clean_elections::is_doubtful(self, record) {
             changed.clean_since = changed.leader_epoch;
             changed.has_doubtful_election = true;
@@ -199,6 +201,7 @@ impl PartitionRegistration {
     }
 
     /// The partition as one record, without the fields that this metadata version lacks.
+    /// It omits `clean_since` and `has_doubtful_election`, which a snapshot adds with `clean_elections::write`.
     pub fn to_record(&self, topic_id: Uuid, number: i32, version: MetadataVersion) -> PartitionRecord {
         // An empty list is omitted too.
         let eligible =

@@ -1,4 +1,5 @@
-//! The latest unclean elections of each partition. Share groups use them to detect reused offsets.
+//! The latest unclean elections of each partition. Such an election can truncate the log, so share
+//! groups use them to detect offsets that now belong to other records.
 //!
 //! They are derived from the PartitionChangeRecords of any controller. A snapshot keeps them in a tagged field of the
 //! PartitionRecord, which Kafka skips.
@@ -15,8 +16,8 @@ impl ClusterImage {
         self.unclean_elections.get(&(topic_id, number)).copied().unwrap_or([NO_EPOCH; 2])
     }
 
-    /// Remembers the change from `old` to `new` if it was an unclean election. Such an election leaves the leader
-    /// recovering.
+    /// Remembers the change from `old` to `new` if it was an unclean election. Only such an election puts a new leader
+    /// into the recovery state RECOVERING (KIP-704).
     pub(super) fn note_election(
         &mut self,
         topic_id: Uuid,

@@ -3,7 +3,8 @@
 //! The configs are stored with each topic. So removing the setting changes no topic and deletes nothing, and a node
 //! that does not know the setting treats the topics as all other nodes do.
 //!
-//! The backup is the cluster's copy in an object store. A topic gets there by being diskless.
+//! The backup is the cluster's copy in an object store. A topic gets there by being *diskless* (`diskless.enable`),
+//! which makes its leaders upload its records continuously. Despite the name, the brokers' disks can keep them too.
 
 use types::Str;
 
@@ -38,7 +39,8 @@ pub fn added_configs(name: &str, configs: &Configs, brokers_limit_local_time: bo
         return Vec::new();
     }
 
-    // With `always`, the leader acknowledges a write without waiting for the store.
+    // With `always`, the followers fetch directly from the leader, ahead of the upload. So the leader acknowledges a
+    // write without waiting for the store.
     let mut added = vec![(DISKLESS, "true"), (DIRECT, "always")];
     if !is_true(configs, REMOTE) {
         // The brokers' local retention has not applied to a classic topic, which is neither tiered nor diskless. So its

@@ -13,11 +13,11 @@ use crate::{ClusterImage, ConfigResource};
 
 /// The topic's ids in the clusters from which it was mirrored, separated by commas. Dead letters refer to them.
 pub const FORMER_IDS: &str = "vltava.former.topic.ids";
-/// Changes with each restore and failover, which may have lost acknowledged records. A Schema Registry then skips ids.
-/// Only the internal topics of Streams and topics that could be a registry's have it.
+/// Changes with each restore and failover, which may have lost acknowledged records. A Schema Registry then skips the
+/// schema ids that may be lost. Only the internal topics of Streams and topics that could be a registry's have it.
 pub const LOSS_ID: &str = "vltava.loss.id";
-/// Accompanies [`LOSS_ID`], but ignores the failover of a topic that cannot have had a part in this topic's history. It is
-/// [`NO_LOSS`] if nothing else has happened. Connect reads it from its config topic.
+/// Like [`LOSS_ID`], but without the failovers of unrelated topics. It is [`NO_LOSS`] if there were only such
+/// failovers. Connect reads it from its config topic.
 pub const OWN_LOSS_ID: &str = "vltava.own.loss.id";
 /// See [`OWN_LOSS_ID`].
 pub const NO_LOSS: &str = "none";
@@ -58,11 +58,11 @@ impl Failovers {
         last
     }
 
-    /// The last one that concerns a topic. `stored` is its state if it is or was mirrored.
+    /// The time of the last failover that concerns a topic, or -1. `stored` is its state if it is or was mirrored.
     fn concerning(self, stored: Option<&MirroredTopic>) -> i64 {
         // The time is -1 for a mirrored topic that has not failed over.
         match stored.map(|topic| topic.number(FAILED_OVER_MS)) {
-            // A promoted topic is complete, so it may be ahead of any topic that fails over, also later.
+            // The topic is a complete copy, so it may be ahead of any topic that fails over, even at a later time.
             Some(..0) => self.any_ms,
             Some(own_ms) => own_ms.max(self.returned_ms),
             // A topic that was never mirrored has always been written here.
@@ -72,16 +72,19 @@ impl Failovers {
 }
 
 impl Lineage {
-    /// The entries that have a value.
-    /// Each is a key and its value, for this topic.
+    /// The read-only entries of this topic, as keys and values. Those without a value are omitted. A topic has both
+    /// loss ids or neither.
     pub fn entries(&self, image: &ClusterImage, cluster_id: &str, topic: &str) -> Vec<(&'static str, String)> {
         let mut entries = vec![(FORMER_IDS, former_ids(image, topic))];
         if has_loss_id(image, topic) {
             let failovers = *self.failovers.get_or_init(|| Failovers::of(image));
+            // A topic has this state if it is or was mirrored. `inherited` is the `LOSS_ID` that it had in the source
+            // cluster.
             let stored = image.mirrored_topic(topic);
             let inherited = stored.as_ref().map_or("", |stored| stored.text(LOSS_ID));
 
-            // Any topic's failover counts, because this topic may have been too new for the mirror.
+            // For `LOSS_ID`, any topic's failover counts: this topic may have been created in the source cluster so
+            // shortly before the failover that the mirror has never copied it.
             let any = loss_id(image, cluster_id, inherited, failovers.any_ms);
             let own = loss_id(image, cluster_id, inherited, failovers.concerning(stored.as_ref()));
             if !any.is_empty() {
@@ -101,6 +104,7 @@ fn former_ids(image: &ClusterImage, topic: &str) -> String {
     let stored = image.mirrored_topic(topic).unwrap_or_default();
     let inherited = stored.text(FORMER_IDS).split(',').filter_map(|id| id.parse::<Uuid>().ok());
     let mut ids = Vec::new();
+    // `source_topic_id` is zero for a topic that was never mirrored.
     for id in [stored.source_topic_id()].into_iter().chain(inherited).take(MAX_FORMER_IDS) {
         if !id.is_zero() && Some(id) != image.topic_id(topic) && !ids.contains(&id) {
             ids.push(id);

@@ -27,13 +27,13 @@ pub struct StateKind {
     pub internal_topics: &'static [&'static str],
     /// The ordinary topics that hold it.
     pub state_topics: &'static [StateTopic],
-    /// Whether and when it reaches the bucket.
+    /// Whether and when it reaches the bucket, which holds the cluster's backup in an object store.
     pub backup: &'static str,
     /// After `vltava restore`.
     pub restore: Fate,
-    /// After `promote` or `failover`.
+    /// In a standby cluster that has mirrored the primary one, after `promote` or `failover`.
     pub mirror: Fate,
-    /// After the way back to the old primary.
+    /// After the failback from the standby cluster to the old primary one.
     pub failback: &'static str,
     /// When a topic that it refers to is deleted.
     pub topic_deletion: &'static str,

@@ -70,7 +70,7 @@ impl StateTopic {
     }
 
     /// Whether the operator must still decide about the backup of a state topic. With `diskless.enable=false`, the loss
-    /// is accepted. The source still has a mirrored topic.
+    /// is accepted. A topic that is being mirrored needs no backup, because its source has the records.
     pub fn is_unprotected(image: &ClusterImage, name: &str, configs: &Configs) -> bool {
         !configs.contains_key(DISKLESS) && image.read_only_topic(name).is_none()
     }
@@ -95,22 +95,21 @@ impl StateTopic {
         }
     }
 
-    /// The configs that put a topic into the backup, when it becomes a state topic or a replacement of all its configs
-    /// omits them.
-    /// The backup is the cluster's copy in an object store. `present` are the topic's configs before the change, and
-    /// `configs` those after it.
+    /// The configs to add so that a state topic is in the backup, the cluster's copy in an object store. The backup has
+    /// the records of diskless topics, which upload them. `present` are the topic's configs before a change, and
+    /// `configs` those after it. The result is empty if `configs` chooses the storage itself.
     pub fn backup_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
         let Some(kind) = StateTopic::of(name, configs) else { return Vec::new() };
-        // A repartition topic is recognized by its name alone, so only the lack of configs shows that it is new.
-        // The configs are due for a new topic, for one that becomes a state topic, and for one that was in the backup
-        // before.
+        // The configs are due for a new topic, for one that becomes a state topic, and for a diskless one whose configs
+        // are all replaced. Any other existing topic is left to the operator. A repartition topic is recognized by its
+        // name alone, so only empty configs show that it is new.
         let is_due = present.is_empty() || StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
         if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
             return Vec::new();
         }
 
-        // Neither writes nor reads wait for the store: `always` acknowledges a write before its upload, and a local
-        // retention of -2 keeps the whole log on the disks.
+        // Neither writes nor reads wait for the store: `always` acknowledges a write before its upload, and -2 makes
+        // the local retention equal to the topic's, which keeps the log on the disks.
         let mut added = vec![
             (DISKLESS, "true"),
             ("vltava.diskless.direct", "always"),
@@ -130,8 +129,8 @@ impl StateTopic {
     }
 }
 
-/// The topics that must have all that was written before a group's offsets: a share group's dead letter topic, and the
-/// internal topics of the Streams application with this id.
+/// The topics with a group's state: a share group's dead letter topic, and the internal topics of the Streams
+/// application with this id. A copy of the group's offsets needs the records that were written to them before.
 pub fn topics_of_group(image: &ClusterImage, id: &str) -> Vec<Str> {
     // Streams prefixes its internal topics with the application id, which is the group id.
     let prefix = Str::from(format!("{id}-"));

@@ -18,7 +18,6 @@ pub struct ApiVersionsResponse {
 impl ApiVersionsResponse {
     /// Converts from the wire message. Fails with the response's error code.
     pub fn from_wire(wire: &wire::ApiVersionsResponse) -> Result<ApiVersionsResponse, ErrorCode> {
-        // `top_level` fails if the code is an error.
         top_level(wire.error_code)?;
         let feature = wire.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
         let range = feature.map(|feature| VersionRange { min: feature.min_version, max: feature.max_version });

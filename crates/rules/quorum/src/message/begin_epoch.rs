@@ -55,6 +55,7 @@ impl BeginQuorumEpochRequest {
 
     /// Converts to the wire message for any version. Encoding as v0 drops the newer fields.
     pub fn to_wire(&self) -> wire::BeginQuorumEpochRequest {
+        // The metadata log is partition 0 of `__cluster_metadata`. A zero directory id means that it is unknown.
         let partition = begin_quorum_epoch_request::Partition {
             partition_index: 0,
             voter_directory_id: self.voter.map_or(Uuid::ZERO, |voter| voter.directory_or_zero()),
@@ -78,6 +79,7 @@ impl BeginQuorumEpochRequest {
 
         wire::BeginQuorumEpochRequest {
             cluster_id: self.cluster_id.clone(),
+            // `NO_NODE` is -1, which names no recipient.
             voter_id: self.voter.map_or(NO_NODE, |voter| voter.id),
             topics: vec![topic],
             leader_endpoints: self.endpoints.iter().map(endpoint).collect(),
@@ -97,6 +99,7 @@ impl BeginQuorumEpochResponse {
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(MALFORMED)?;
 
+        // The response lists addresses by node id, and only the leader's is kept. Version 0 lists none.
         let endpoints = wire.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let address = leader_address(partition.leader_id, endpoints);
         Ok(BeginQuorumEpochResponse {
@@ -115,7 +118,6 @@ impl BeginQuorumEpochResponse {
             ..Default::default()
         };
 
-        // The leader's endpoint is part of the response from version 1.
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| begin_quorum_epoch_response::NodeEndpoint {
             node_id,

@@ -63,7 +63,8 @@ impl DescribeQuorumResponse {
         }
     }
 
-    /// Converts to the wire message for `version`.
+    /// Converts to the wire message for `version`. Directory ids and nodes are left out before version 2, which adds
+    /// those fields.
     pub fn to_wire(&self, version: i16) -> wire::DescribeQuorumResponse {
         let observer = |status: &ReplicaStatus| describe_quorum_response::Observer {
             replica_id: status.key.id,
@@ -83,7 +84,8 @@ impl DescribeQuorumResponse {
             ..Default::default()
         };
 
-        // A high watermark of -1 means that the leader's epoch has none yet. With an error, the numeric fields are 0.
+        // A high watermark of `NO_OFFSET` (-1) means that the leader's epoch has none yet. With an error it is 0, like
+        // the other numeric fields.
         let partition = describe_quorum_response::Partition {
             partition_index: 0,
             error_code: self.error.code(),

@@ -1,6 +1,7 @@
 //! EndQuorumEpoch · key 54 · versions 0–1: a leader announces its resignation and its preferred successors.
 //!
-//! v0 identifies the successors by node id, v1 by replica key. v1 also has the resigning leader's endpoints.
+//! v0 identifies the successors by node id, v1 by replica key: the node id and the id of its metadata log directory.
+//! v1 also has the resigning leader's endpoints.
 
 use types::{ErrorCode, LeaderEpoch, NodeId, Str};
 use wire::{end_quorum_epoch_request, end_quorum_epoch_response};
@@ -65,6 +66,7 @@ impl EndQuorumEpochRequest {
 
     /// Converts to the wire message for any version. Each version encodes only its own successor field.
     pub fn to_wire(&self) -> wire::EndQuorumEpochRequest {
+        // The zero id stands for an unknown directory.
         let candidate = |key: &ReplicaKey| end_quorum_epoch_request::PreferredCandidate {
             candidate_id: key.id,
             candidate_directory_id: key.directory_or_zero(),
@@ -78,6 +80,7 @@ impl EndQuorumEpochRequest {
             ..Default::default()
         };
 
+        // The quorum has a single log, which is partition 0 of `__cluster_metadata`.
         let partition = end_quorum_epoch_request::Partition {
             partition_index: 0,
             leader_id: self.leader_id,
@@ -117,6 +120,7 @@ impl EndQuorumEpochResponse {
         let address = leader_address(partition.leader_id, endpoints);
         Ok(EndQuorumEpochResponse {
             error: ErrorCode::from_code(partition.error_code),
+            // `read` takes a negative leader id to mean that no leader is known.
             leader: LeaderHint::read(partition.leader_epoch, partition.leader_id, address),
         })
     }
@@ -131,7 +135,6 @@ impl EndQuorumEpochResponse {
             ..Default::default()
         };
 
-        // The leader's endpoint is part of the response from version 1.
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| end_quorum_epoch_response::NodeEndpoint {
             node_id,

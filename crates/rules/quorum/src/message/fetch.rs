@@ -2,8 +2,8 @@
 //!
 //! v13 replaces the topic name with the topic id, v15 moves the replica id into `ReplicaState`, v16 adds endpoints, v17
 //! the directory id and v18 the replica's high watermark. Before v18 that field defaults to the maximum, so it never
-//! triggers an early response. An outgoing response has only the offset from which the driver reads the records. An
-//! incoming response contains the records.
+//! triggers an early response. An outgoing response has only the offset from which the *driver*, the code that does the
+//! state machine's I/O, reads the records. An incoming response contains the records.
 
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_NODE, NO_OFFSET, NodeId, Offset, Str, Uuid};
 use wire::{Records, fetch_request, fetch_response};
@@ -160,6 +160,7 @@ impl FetchResponse {
         let partition = partition.ok_or(MALFORMED)?;
 
         let leader_id = partition.current_leader.leader_id;
+        // The response lists addresses by node id, and only the leader's is kept. One with an invalid port is ignored.
         let endpoints = wire
             .node_endpoints
             .iter()
@@ -185,7 +186,6 @@ impl FetchResponse {
     }
 
     /// Converts to the wire message, with the records that the driver has read for `FetchedRecords::ReadFrom`.
-    /// The driver is the code that does the state machine's I/O.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchResponse {
         let diverging = self.diverging.unwrap_or(EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET });
         let snapshot = self.snapshot.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
@@ -213,6 +213,7 @@ impl FetchResponse {
             ..Default::default()
         };
 
+        // The leader's address, if it is known, lets a follower reach a leader that it has no address for.
         let endpoint = self.leader.endpoint().filter(|_| version >= 16);
         let endpoint = endpoint.map(|(node_id, address): (NodeId, _)| fetch_response::NodeEndpoint {
             node_id,
@@ -220,6 +221,7 @@ impl FetchResponse {
             port: i32::from(address.port),
             ..Default::default()
         });
+        // Both the name and the id are set, and the encoder writes the one that `version` has.
         let topic = fetch_response::Response {
             topic: metadata_topic(),
             topic_id: Uuid::METADATA_TOPIC,

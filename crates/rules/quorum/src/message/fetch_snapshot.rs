@@ -147,6 +147,8 @@ impl FetchSnapshotResponse {
     /// Converts to the wire message for `version`, with the bytes that the driver has read for `SnapshotBytes::Read`.
     /// The driver is the code that does the state machine's I/O.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchSnapshotResponse {
+        // On the wire, a missing snapshot id and an unknown leader are -1. The metadata log is the only partition of
+        // its topic.
         let id = self.id.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
         let partition = fetch_snapshot_response::Partition {
             index: 0,
@@ -167,6 +169,7 @@ impl FetchSnapshotResponse {
             ..Default::default()
         };
 
+        // The endpoint is sent only if the leader's id and address are both known.
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| fetch_snapshot_response::NodeEndpoint {
             node_id,

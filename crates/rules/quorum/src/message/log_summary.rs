@@ -23,7 +23,9 @@ pub struct LogSummary {
     pub(crate) node_id: NodeId,
     /// The checksum of the log's first batch, once that is committed. Logs with different origins are unrelated.
     pub(crate) origin: Option<u64>,
+    /// The log end offset, with the epoch of the last record.
     pub(crate) end: EpochEnd,
+    /// The highest offset that the sender knows to be committed, with the epoch of the record before it.
     pub(crate) committed: EpochEnd,
     /// The checksum of the first batch of the epoch `committed.epoch`.
     pub(crate) epoch_checksum: Option<u64>,
@@ -50,7 +52,8 @@ impl LogSummary {
         self.slow_fsync
     }
 
-    /// Encodes the summary as the value of the tagged field.
+    /// Encodes the summary as the value of the tagged field, in the layout that the file's header shows with sizes in
+    /// bytes.
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::new();
         bytes.put_i32(self.node_id);

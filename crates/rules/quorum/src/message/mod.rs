@@ -75,6 +75,8 @@ impl Request {
     /// sends.
     pub(crate) fn kind(&self) -> Option<RequestKind> {
         match self {
+            // A pre-vote (KIP-996) is a non-binding Vote request. It has its own type, because a voter that does not
+            // support it makes the replica start a real election at once.
             Request::Vote(vote) if vote.pre_vote => Some(RequestKind::PreVote),
             Request::Vote(_) => Some(RequestKind::Vote),
             Request::BeginQuorumEpoch(_) => Some(RequestKind::BeginQuorumEpoch),

@@ -64,6 +64,8 @@ impl VoteRequest {
 
     /// Converts to the wire message. A pre-vote can be encoded only from v2.
     pub fn to_wire(&self) -> wire::VoteRequest {
+        // The only partition is partition 0 of `__cluster_metadata`. A zero directory id means that it is unknown.
+        // Despite its name, Kafka's `last_offset` is the log end offset.
         let partition = vote_request::Partition {
             partition_index: 0,
             replica_epoch: self.epoch,

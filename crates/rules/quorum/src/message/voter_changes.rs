@@ -178,7 +178,7 @@ impl UpdateVoterRequest {
         }
     }
 
-    /// Converts to the wire message.
+    /// Converts to the wire message. An unknown directory id is sent as the zero UUID.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterRequest {
         let listener = |endpoint: &Endpoint| update_raft_voter_request::Listener {
             name: endpoint.name.clone(),
@@ -207,8 +207,8 @@ impl UpdateVoterResponse {
     /// Converts from the wire message. An error without a leader epoch is treated as a top-level error.
     pub fn from_wire(wire: &wire::UpdateRaftVoterResponse) -> Result<UpdateVoterResponse, ErrorCode> {
         let leader = &wire.current_leader;
-        // This API has a single error code. With an epoch, the caller needs the leader hint even after an error, and
-        // without one `top_level` returns the error.
+        // This API has a single error code. If the response has an epoch, the error is returned inside `Ok`, because
+        // the caller needs the leader hint too. Otherwise `top_level` returns the error as `Err`.
         if leader.leader_epoch < 0 {
             top_level(wire.error_code)?;
         }

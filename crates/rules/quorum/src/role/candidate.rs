@@ -37,8 +37,8 @@ impl Quorum {
         self.request_votes(now, pre_vote, out);
     }
 
-    /// Handles a Vote request.
-    /// An `Err` is a top-level error, which does not reveal this replica's epoch and leader.
+    /// Handles a Vote request. The response names the leader's address on `listener`, on which the request arrived. An
+    /// `Err` is a top-level error, which does not reveal this replica's epoch and leader.
     pub(crate) fn on_vote(
         &mut self,
         now: Now,
@@ -53,8 +53,9 @@ impl Quorum {
         // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
         let has_invalid_epoch =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
-        // This node may have been reformatted as a quorum of its own. Its epoch must not reach the sender, where it
-        // would depose the leader.
+        // `request.voter` is the intended recipient. If that is another directory id of this node, which is now a sole
+        // voter in a higher epoch, this node was reformatted as a quorum of its own. Its epoch must not reach the
+        // sender, where it would depose the leader.
         let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
         if request.end_offset < 0 || request.last_epoch < 0 || has_invalid_epoch || is_foreign {
             return Err(ErrorCode::InvalidRequest);
@@ -80,22 +81,26 @@ impl Quorum {
             return respond(self, ErrorCode::InvalidVoterKey, false);
         }
 
-        // `supports` applies the restrictions of `eligibility.rs` for lost and committed records. The comparison is
-        // Raft's rule that the candidate's log must be at least as recent.
+        // `supports` returns false if the candidate lacks a record that is known to be committed, or if this replica
+        // may have lost records and another voter may be ahead of the candidate. The comparison is Raft's rule that the
+        // candidate's log must be at least as recent.
         let own_end = (self.log.last_epoch(), self.log.end_offset());
         let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own_end;
+        // `grants` also allows only one vote per epoch, and no pre-vote while this replica has a working leader.
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
         // A pre-vote binds nothing, and a repeated vote is already persisted.
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
-            // A vote for an empty log makes this the cluster's first election, so this replica cannot have lost any
-            // record.
+            // A replica that starts with an empty log is `New`: it cannot tell a new cluster from a lost disk. A vote
+            // for an empty log makes this the cluster's first election, so no record is lost. `leave_new` changes only
+            // the state `New`.
             if request.end_offset == 0 {
                 self.eligibility.leave_new(Completeness::Complete);
             }
         }
 
-        // If this replica is requesting pre-votes too, it may stop its round to avoid a split vote.
+        // If this replica is requesting pre-votes too after the loss of a leader, it stops its round for a candidate
+        // with a longer log, or an equal log and a lower id. That avoids a split vote.
         if granted && request.pre_vote {
             self.yield_to_better_candidate(now, request);
         }

@@ -32,7 +32,7 @@ pub(crate) struct Follower {
     pub(crate) fetch_deadline: Duration,
     /// When the follower next checks its own entry in the voter set.
     pub(crate) update_deadline: Duration,
-    /// Whether a fetch from this leader has succeeded. If so, the follower grants no pre-votes.
+    /// Whether a fetch from this leader has succeeded. If so, the follower grants no pre-votes. A failover clears it.
     pub(crate) has_fetched: bool,
     /// Whether the leader knows this replica's listeners and versions. Used only with kraft.version 0.
     pub(crate) leader_is_updated: bool,
@@ -76,16 +76,17 @@ impl Quorum {
         let is_updated = follower.leader_is_updated;
         let voters = self.membership.voters();
         let local = self.options.local_voter();
-        // A replica does not join a leader that it rejects for having an unrelated log.
         let request = if is_voter {
             let needed = if dynamic { voters.needs_update(&local) } else { !is_updated };
             needed.then(|| self.update_request())
         } else if dynamic && self.options.auto_join && self.options.can_become_voter && !self.rejects_leader() {
+            // `rejects_leader` is true for a leader whose log is unrelated to the local one.
             Some(self.join_request())
         } else {
             None
         };
 
+        // `send` returns false while the leader has a request in flight or is in its retry backoff.
         // If a needed request could not be sent, the deadline stays expired, so the next poll tries again.
         let is_done = match (request, self.leader_destination()) {
             (Some(request), Some(leader)) => self.send(now, leader, |_| request, out),
@@ -114,10 +115,10 @@ impl Quorum {
     /// Builds the auto-join request. A voter with the same node id and an old directory id is removed first.
     fn join_request(&self) -> Request {
         let cluster_id = Some(self.options.cluster_id.clone());
-        // The joining replica sends no fetch until it has the response, and the commit may need its fetch. So it
-        // requests the response after the append.
         match self.membership.voters().get(self.options.local.id) {
             Some(earlier) => Request::RemoveVoter(RemoveVoterRequest { cluster_id, voter: earlier.key }),
+            // The joining replica sends no fetch until it has the response, and the commit may need its fetch. So it
+            // requests the response after the append.
             None => Request::AddVoter(AddVoterRequest {
                 cluster_id,
                 voter: self.options.local,
@@ -155,7 +156,8 @@ impl Quorum {
         } else if self.connections.is_backing_off(leader.id, now.monotonic) {
             self.fetch_from_bootstrap(now, out);
         } else if self.may_fetch() && !self.connections.any_in_flight(now.monotonic) {
-            // `may_fetch` means that the log is durable. One request at a time ensures that no offset is fetched twice.
+            // `may_fetch` is false while a required fsync or a snapshot installation is pending. One request at a time
+            // ensures that no offset is fetched twice.
             let download = match &self.role {
                 Role::Follower(follower) => follower.download,
                 _ => None,
@@ -216,7 +218,8 @@ impl Quorum {
             Handling::ForRole => return self.unexpected(from, response.error, out),
         }
         if self.failover.is_some() {
-            // The response to a probe replaces a download that was in progress.
+            // A failover lasts from the suspected loss of the leader until a live one is found. Meanwhile the follower
+            // sends Fetch even during a snapshot download, and the response replaces that download.
             self.drop_download(out);
         }
 
@@ -237,11 +240,13 @@ impl Quorum {
     /// Truncates the log to the diverging epoch, but never below the high watermark.
     /// Returns false if the leader's response is rejected.
     fn truncate_to_divergence(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
+        // `end` is the leader's end of that epoch. The offset is the lower of both logs' ends of it, or the end of an
+        // earlier local epoch if this log lacks it.
         let end_offset = self.log.truncation_for(end);
         let high_watermark = self.history.committed.end_offset;
         if end.end_offset < 0 || end_offset < high_watermark {
-            // A leader that contradicts committed records has an unrelated log, so this replica rejects it for the
-            // epoch.
+            // A leader that contradicts committed records has an unrelated log. This replica rejects it until the epoch
+            // changes or a fetch succeeds.
             self.history.rejected_epoch = Some(self.election.epoch);
             out.push(Output::Alarm(Alarm::TruncationBelowHighWatermark { end_offset, high_watermark }));
             return false;
@@ -254,7 +259,7 @@ impl Quorum {
 
         self.log.truncate(end_offset);
         self.membership.truncate(end_offset);
-        // The log may grow to the same end offset again, and that needs a new fsync.
+        // This has the end offset of the last fsync request. The log may grow to it again, and then needs a new fsync.
         self.sync_requested = None;
         out.push(Output::Truncate { end_offset });
         true
@@ -268,6 +273,7 @@ impl Quorum {
         high_watermark: Option<Offset>,
         out: &mut Vec<Output>,
     ) -> bool {
+        // A response without batches can still advance the high watermark.
         if let FetchedRecords::Received(batches) = records
             && let Some(end_offset) = batches.end_offset()
         {
@@ -316,6 +322,7 @@ impl Quorum {
         }
         if let Role::Follower(follower) = &mut self.role {
             follower.download = Some(Download { id, position: 0 });
+            // As in `append_fetched`, a replica that started with an empty log learns that the cluster is not new.
             self.eligibility.leave_new(Completeness::CatchingUp);
             out.push(Output::BeginSnapshot(id));
         }
@@ -339,6 +346,7 @@ impl Quorum {
         // Without a download the response is obsolete, which is no reason to back off.
         let Role::Follower(follower) = &mut self.role else { return true };
         let Some(download) = follower.download else { return true };
+        // A received response has either `Received` or, as after an error, no bytes.
         let SnapshotBytes::Received(bytes) = response.bytes else {
             return self.abandon_download(now, from, response.error, out);
         };
@@ -399,6 +407,7 @@ impl Quorum {
         assert_eq!(self.installing, Some(snapshot.id), "only the snapshot that was downloaded is installed");
         self.installing = None;
         self.log.replaced_by(snapshot);
+        // The snapshot's values count as written at the last offset that it covers.
         self.membership.replaced_by(snapshot.id.end_offset - 1, kraft_version, voters);
         self.sync_requested = None;
         self.commit(snapshot.id.end_offset, out);
@@ -464,7 +473,9 @@ impl Quorum {
         }
     }
 
-    /// Handles BeginQuorumEpoch. The replica follows the leader even if the request has the wrong voter key.
+    /// Handles BeginQuorumEpoch. `request.voter` is the node id and directory id of the intended recipient. If they are
+    /// not this replica's, it returns INVALID_VOTER_KEY, but still follows the leader. The response names the leader's
+    /// address on `listener`, on which the request arrived. An `Err` is a top-level error, without epoch and leader.
     pub(crate) fn on_begin_epoch(
         &mut self,
         now: Now,
@@ -480,8 +491,8 @@ impl Quorum {
             Ok(Response::BeginQuorumEpoch(BeginQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
         };
 
-        // This node may have been reformatted as a quorum of its own. The top-level error keeps its epoch from the
-        // sender, where it would depose the leader.
+        // This node is a sole voter, and the request has an older epoch and another directory id. So the node was
+        // reformatted as a quorum of its own. Its epoch must not reach the sender, where it would depose the leader.
         if self.is_from_foreign_quorum(&request.voter, request.epoch) {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: request.leader_id, epoch: request.epoch }));
             return Err(ErrorCode::InvalidRequest);
@@ -500,8 +511,9 @@ impl Quorum {
             request.endpoints
         };
 
-        // The report makes this replica follow the sender. It conflicts if the epoch already has another leader, or if
-        // the sender cannot lead this quorum.
+        // `on_leader_report` makes this replica follow the sender, which is both the reporting peer and the leader. It
+        // returns a conflict if the epoch already has another leader, if the sender has this node's id, or if this
+        // replica is the sole voter and has committed records on its own.
         let leader_id = Some(request.leader_id);
         let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
         if report == LeaderReport::Conflict {

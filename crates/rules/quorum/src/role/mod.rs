@@ -78,14 +78,15 @@ impl Role {
             Role::Prospective(prospective) => vec![prospective.election_deadline],
             Role::Candidate(candidate) => vec![candidate.election_deadline],
             Role::Leader(leader) => leader.timers(),
+            // At `update_deadline`, a follower checks its own entry in the voter set.
             Role::Follower(follower) if is_voter => vec![follower.fetch_deadline, follower.update_deadline],
             Role::Follower(follower) => vec![follower.update_deadline],
             Role::Resigned(resigned) => vec![resigned.election_deadline],
         }
     }
 
-    /// Decides whether to grant a vote. `up_to_date` is true if the candidate's log is at least as recent as the local
-    /// one.
+    /// Decides whether to grant a vote. `election` has this replica's vote and leader in the current epoch.
+    /// `up_to_date` is true if the candidate's log is at least as recent as the local one.
     ///
     /// A pre-vote is not binding, and any replica without a working leader grants it. A vote is granted once per epoch,
     /// and never after the leader of the epoch is known.
@@ -93,7 +94,8 @@ impl Role {
         match self {
             Role::Unattached(_) | Role::Prospective(_) if pre_vote => up_to_date,
             Role::Unattached(_) | Role::Prospective(_) => match (election.voted, election.leader_id) {
-                // A repeated request gets the same vote. The canary is a deliberate bug that only tests turn on.
+                // A repeated request gets the same vote. `matches` compares the node ids, and the directory ids if the
+                // vote has one. The canary is a deliberate bug that only tests turn on.
                 (Some(voted), _) => voted.matches(candidate) || types::canary::planted("second-vote"),
                 (None, Some(_)) => false,
                 (None, None) => up_to_date,

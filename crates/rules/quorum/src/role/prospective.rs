@@ -29,6 +29,7 @@ pub(crate) struct Prospective {
 
 impl Quorum {
     /// Ends the round after its timeout, and otherwise requests the missing pre-votes.
+    /// During a shutdown the round does not time out.
     pub(crate) fn poll_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Prospective(prospective) = &self.role else { return };
         if prospective.election_deadline <= now.monotonic && !self.shutting_down {
@@ -85,6 +86,7 @@ impl Quorum {
             return;
         }
         for voter in votes.unrecorded() {
+            // A voter has no destination if it lacks an endpoint on the listener that this replica sends requests to.
             if let Some(to) = self.voter_destination(voter.id) {
                 // A voter with a request in flight or in its retry backoff is skipped until a later poll.
                 self.send(now, to, |quorum| quorum.vote_request(voter, pre_vote), out);
@@ -104,8 +106,9 @@ impl Quorum {
         })
     }
 
-    /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
-    /// Returns false if it brought no progress, which starts the retry backoff.
+    /// Handles a Vote response of the current round, for a prospective replica's pre-vote or a candidate's vote.
+    /// Responses of earlier rounds were already dropped. Returns false if it brought no progress, which starts the
+    /// retry backoff for that voter.
     pub(crate) fn on_vote_response(
         &mut self,
         now: Now,
@@ -114,13 +117,15 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) -> bool {
         // The common handling adopts the response's leader and epoch, and deals with the errors that any request can
-        // get. `unexpected` raises an alarm for the operator and returns false.
+        // get. `ForRole` means that it leaves the response to this function. `unexpected` raises an alarm for the
+        // operator and returns false.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
             Handling::Done(made_progress) => return made_progress,
             Handling::ForRole if response.error.is_none() => {}
             Handling::ForRole => return self.unexpected(from, response.error, out),
         }
-        // The rejection is not recorded, because the voter may not have noticed the loss of the leader yet.
+        // In a failover, the short period after the leader was reported as lost or has resigned, a rejection is not
+        // recorded, because the voter may not have noticed the loss yet.
         if !response.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
             return self.on_failover_rejection(now, from, out);
         }
@@ -135,8 +140,8 @@ impl Quorum {
                 }
             }
             Role::Candidate(candidate) => {
-                // After a lost election, wait for the timeout, so that two candidates do not keep disrupting each
-                // other.
+                // Unlike a prospective replica, a candidate that has lost keeps its role until the election timeout, so
+                // that two candidates do not keep disrupting each other.
                 candidate.votes.record(from, response.granted);
                 self.lead_if_elected(now, out);
             }
@@ -145,9 +150,9 @@ impl Quorum {
         true
     }
 
-    /// Handles a rejected pre-vote during a failover. A rejection by the suspected leader shows that the hint was
-    /// false. For any other voter, the request is retried after the retry backoff.
-    /// The hint is the report that the leader was lost. Returns true if the leader is alive, and false for the backoff.
+    /// Handles a rejected pre-vote during a failover. A rejection by the leader that was reported as lost shows that it
+    /// is alive: the failover ends, and this returns true. For any other voter it returns false, so that the request is
+    /// retried after the retry backoff.
     fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {

@@ -46,6 +46,7 @@ impl Quorum {
 
         for id in resigned.unacknowledged.clone() {
             if let Some(to) = self.voter_destination(id) {
+                // `send` skips a voter that has a request in flight or a retry backoff.
                 self.send(now, to, Quorum::end_epoch_request, out);
             }
         }
@@ -86,7 +87,11 @@ impl Quorum {
         true
     }
 
-    /// Handles EndQuorumEpoch. A voter delays its election according to its rank among the preferred successors.
+    /// Handles the EndQuorumEpoch request with which a leader resigns. A voter then starts an election, after a delay
+    /// that depends on its rank among the preferred successors.
+    ///
+    /// The response names the known leader, with its address on `listener`, where the request has arrived. `Err`
+    /// rejects the request with only an error code.
     pub(crate) fn on_end_epoch(
         &mut self,
         now: Now,
@@ -116,14 +121,16 @@ impl Quorum {
             request.endpoints
         };
 
-        // This replica may not know the epoch or its leader yet, so it adopts them first. The report conflicts if the
-        // epoch has another leader, or if the sender cannot lead this quorum.
+        // This replica may not know the epoch or its leader yet, so it adopts them first. The sender reports itself, so
+        // its id is passed as both the reporter and the leader. The report conflicts if the epoch has another leader,
+        // or if the sender cannot lead this quorum.
         let leader_id = Some(request.leader_id);
         let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
         if report == LeaderReport::Conflict {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // A replica does not stand as its own successor.
         if request.leader_id != self.options.local.id {
             let wait_ms = self.succession_wait_ms(request.leader_id, &request.preferred_candidates);
             self.on_leader_resigned(now, request.leader_id, wait_ms);
@@ -131,15 +138,15 @@ impl Quorum {
         respond(self, ErrorCode::None)
     }
 
-    /// The first successor does not wait, so that the most advanced voter is elected at the first attempt. Voters that
-    /// the leader did not list come last, in the order of their ids.
+    /// How long this voter waits before its pre-vote. The first successor does not wait, so that the most advanced
+    /// voter is elected at the first attempt. Voters that the leader did not list come last, in the order of their ids.
     fn succession_wait_ms(&self, leader_id: NodeId, successors: &[ReplicaKey]) -> i64 {
         // `failover_rank` is the number of voters with a lower id than this one, without the leader.
         let rank = match successors.iter().position(|key| key.matches(&self.options.local)) {
             Some(position) => position as i64,
             None => successors.len() as i64 + self.failover_rank(leader_id),
         };
-        // One step exceeds a typical fsync, which avoids split votes.
+        // The delay between two ranks exceeds a typical fsync, which avoids split votes.
         rank.saturating_mul(RANK_STEP_MS).min(self.options.election_backoff_max_ms.max(0))
     }
 }

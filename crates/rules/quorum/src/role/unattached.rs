@@ -81,9 +81,10 @@ impl Quorum {
         }
     }
 
-    /// Returns the configured bootstrap servers or, if there are none, the static voters and the voters in the log.
-    /// This replica is excluded.
+    /// Returns the configured bootstrap servers, the static voters and the voters in the log, without this replica.
+    /// The log's voters count because those in the configuration may all have been replaced since this node started.
     fn bootstrap_servers(&self) -> Vec<Destination> {
+        // This replica's address on `listener`, the controller listener to which the quorum's requests are sent.
         let own = self.options.endpoints.of(&self.options.listener);
         // Configured bootstrap servers have artificial negative ids, so only the address identifies this replica among
         // them.
@@ -92,21 +93,19 @@ impl Quorum {
             server.id == self.options.local.id || same_address
         };
 
-        let configured: Vec<Destination> =
+        let mut servers: Vec<Destination> =
             self.options.bootstrap_servers.iter().filter(|server| !is_own(server)).cloned().collect();
-        if !configured.is_empty() {
-            return configured;
-        }
 
         let voters = self.membership.voters();
         let ids: Vec<NodeId> = self.options.static_voters.ids().chain(voters.ids()).collect();
-        let mut servers: Vec<Destination> = Vec::new();
         for id in ids {
             let listener = &self.options.listener;
             // An address in the log is more recent than the configured one.
             let found =
                 voters.destination(id, listener).or_else(|| self.options.static_voters.destination(id, listener));
-            if let Some(server) = found.filter(|server| !is_own(server) && !servers.contains(server)) {
+            // A voter without an address on that listener is skipped. One that is in both sets is listed once.
+            let Some(server) = found.filter(|server| !is_own(server)) else { continue };
+            if !servers.iter().any(|listed| listed.host == server.host && listed.port == server.port) {
                 servers.push(server);
             }
         }

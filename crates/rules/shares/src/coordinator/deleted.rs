@@ -6,7 +6,8 @@
 use types::TimestampMs;
 use wire::tags::ShareDeletedRecordsField;
 
-/// The deletions in one share partition since the last dismissal. A greater value replaces a smaller one.
+/// The deletions in one share partition since the last dismissal. A greater value replaces a smaller one, and
+/// `last_ms` is compared first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeletedRecords {
     /// When the leader noticed the last one.
@@ -18,8 +19,9 @@ pub struct DeletedRecords {
 }
 
 impl DeletedRecords {
-    /// Adds a deletion. The count starts again if an operator has dismissed the earlier ones.
-    /// `dismissed_ms` is `vltava.share.deleted.records.dismissed.ms`, which dismisses the deletions up to that time.
+    /// Adds a deletion of `count` offsets to the `earlier` ones, if any. An operator dismisses the deletions up to a
+    /// time by setting `vltava.share.deleted.records.dismissed.ms`, which is `dismissed_ms`. If that covers all earlier
+    /// ones, the count starts again.
     pub fn add(earlier: Option<Self>, count: i64, now_ms: TimestampMs, dismissed_ms: TimestampMs) -> Self {
         // A leader's clock can be behind its predecessor's.
         // The time must still increase, because only a greater value replaces the stored one.

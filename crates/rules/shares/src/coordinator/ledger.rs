@@ -20,7 +20,8 @@ pub(super) type Decision = state_machine::Decision<ShareStateRecord, Answer>;
 pub enum Command {
     /// An operation on one share partition.
     State(ShareKey, Operation),
-    /// The same for a group coordinator. It fails with FENCED_STATE_EPOCH if a later order has initialized the state.
+    /// The same from a group coordinator, with that coordinator's log position. It fails with FENCED_STATE_EPOCH if a
+    /// request with a later position has initialized the state.
     Ordered(ShareKey, Operation, OrderId),
     /// Removes the state of deleted topics.
     TopicsDeleted(BTreeSet<Uuid>),
@@ -41,6 +42,7 @@ pub enum Answer {
 #[derive(Debug, Default)]
 pub struct ShareCoordinator {
     pub(super) entries: BTreeMap<ShareKey, Entry>,
+    /// The approximate memory of the entries.
     pub(super) bytes: usize,
     /// The base offset of the last record batch.
     pub(super) position: Offset,
@@ -109,12 +111,15 @@ impl Ledger for ShareCoordinator {
     type Answer = Answer;
     type Soft = Soft;
 
+    /// Returns the records that a command writes, and the response to send after their commit. The stored state changes
+    /// only in `apply`. `soft` is the state that is only in memory, and `ticket` identifies the waiting request.
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision {
-        // An order is an initialization or deletion by a group coordinator. Its id is that coordinator's log position,
-        // by which a late one is fenced.
+        // The log position of the group coordinator that has sent an initialization or a deletion. `operate` uses it to
+        // fence one that arrives late.
         let order = if let Command::Ordered(_, _, id) = &command { Some(*id) } else { None };
         let (records, state) = match command {
             Command::State(key, operation) | Command::Ordered(key, operation, _) => {
+                // `operate` returns the value of the record to write, if there is one, and the state for the response.
                 match self.operate(soft, now, &key, operation, order) {
                     Ok((Some(value), state)) => (vec![ShareStateRecord { key, value }], state),
                     Ok((None, state)) => (Vec::new(), state),
@@ -122,14 +127,15 @@ impl Ledger for ShareCoordinator {
                 }
             }
             Command::TopicsDeleted(ids) => {
-                // This covers one record batch. The next pruning removes any further keys.
+                // This returns only as many tombstones as one record batch holds. The periodic maintenance removes the
+                // rest when it next prunes the log.
                 let tombstones = self.tombstones(soft, |key| ids.contains(&key.topic_id));
                 (tombstones, ShareState::default())
             }
         };
 
-        // `soft` is the state that is only in memory. The position of the last write decides when a checkpoint, a new
-        // snapshot of every key, is due.
+        // The position of the last write decides when a checkpoint is due. That is a new snapshot of every key, after
+        // which the log before it can be deleted. `writes` is a count for the metrics.
         if !records.is_empty() {
             soft.writes += records.len() as u64;
             soft.last_write = self.position;
@@ -164,10 +170,12 @@ impl Ledger for ShareCoordinator {
         self.next_maintenance(soft)
     }
 
+    /// Does one step of maintenance: it prunes the log, or writes the next record batch of a checkpoint.
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         self.maintain(soft, now)
     }
 
+    /// Replaces a response whose records could not be written, or whose partition is moving to another broker.
     fn refuse(_: Answer, code: ErrorCode) -> Answer {
         // The client knows nothing of the coordinator's log, so the errors of that log become errors of the
         // coordinator.

@@ -23,7 +23,7 @@ pub enum LogEpoch {
 }
 
 impl LogEpoch {
-    /// The epoch in a tagged field. `None` if the field has only half of a record's parts.
+    /// Reads the tagged field. Returns `None` if it has a start offset but no previous epoch.
     pub fn from_field(field: ShareLogEpochField) -> Option<LogEpoch> {
         let Some(start_offset) = field.start_offset else { return Some(LogEpoch::Reset(field.epoch)) };
         Some(LogEpoch::Record { epoch: field.epoch, start_offset, previous: field.previous_epoch? })

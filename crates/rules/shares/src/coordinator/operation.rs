@@ -1,4 +1,8 @@
 //! The operations on one share partition (APIs 83 to 87), and their fencing.
+//!
+//! `Soft` is the state that the coordinator keeps only in memory, such as its settings and its view of the cluster's
+//! partitions. A `Value` is a record for its log: a snapshot of a state, an update to the last snapshot, or a
+//! tombstone.
 
 use state_machine::{Now, for_newcomers};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
@@ -18,7 +22,7 @@ pub enum Operation {
         /// With -1, the leader applies `share.auto.offset.reset`.
         start_offset: Offset,
     },
-    /// Returns the state, and fences the leaders before this epoch.
+    /// Returns the state to the partition leader with this epoch, and fences earlier leaders.
     Read(LeaderEpoch),
     /// Merges a change into the state.
     Write(ShareState),
@@ -29,9 +33,11 @@ pub enum Operation {
 }
 
 impl ShareCoordinator {
-    /// Returns the record to write and the response.
-    /// `order` is the log position of the group coordinator that sent the operation, if it is known. Only `Read` and
-    /// `Summary` respond with a state, and the others with the default.
+    /// Returns the record to write, if any, and the response. Only `Read` and `Summary` respond with a state, and the
+    /// others with the default.
+    ///
+    /// An order is a group coordinator's request to initialize or delete a state. `order` identifies it by that
+    /// coordinator's log position, if the request has one.
     pub(super) fn operate(
         &self,
         soft: &Soft,
@@ -44,13 +50,14 @@ impl ShareCoordinator {
         if key.partition < 0 || key.group.is_empty() || key.group.len() > i16::MAX as usize {
             return Err(ErrorCode::InvalidRequest);
         }
+        // `exists` looks up the key's topic partition in the cluster's metadata, not the state.
         if !soft.exists(key) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
 
         let entry = self.entries.get(key);
         // The fence is the order that last initialized the state. An earlier order is late, and must not reset or
-        // delete that state.
+        // delete that state. The fence expires after a timeout, which is why it needs the time.
         if let Some(entry) = entry
             && let Some(fence) = entry.current.fence
             && let Some(id) = order
@@ -67,6 +74,7 @@ impl ShareCoordinator {
             }
             Operation::Initialize { state_epoch, start_offset } => {
                 let mut value = initialize(key, entry, soft, now, state_epoch, start_offset)?;
+                // This order becomes the fence. Without an order, the snapshot keeps the previous fence.
                 if let (Some(Value::Snapshot { snapshot, .. }), Some(id)) = (&mut value, order) {
                     snapshot.fence = Some(Fence { id, at_ms: now.wall_ms });
                 }
@@ -80,7 +88,8 @@ impl ShareCoordinator {
                     return Ok((None, state));
                 }
 
-                // Storing the new leader's epoch fences the earlier leaders.
+                // Storing the new leader's epoch fences the earlier leaders. A change without batches keeps the stored
+                // ones.
                 let change = ShareState { batches: Vec::new(), ..state };
                 return Ok((Some(write(entry, soft, now, &change)), state));
             }
@@ -151,7 +160,6 @@ fn initialize(
 
 /// The entry, if it is initialized and no newer leader has read it.
 fn led_at(entry: Option<&Entry>, leader_epoch: LeaderEpoch) -> Result<&Entry, ErrorCode> {
-    // An operation on a state that was never initialized is invalid.
     let entry = entry.ok_or(ErrorCode::InvalidRequest)?;
     let is_fenced = leader_epoch != NO_EPOCH && leader_epoch < entry.current.state.leader_epoch;
     if is_fenced { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(entry) }
@@ -159,7 +167,8 @@ fn led_at(entry: Option<&Entry>, leader_epoch: LeaderEpoch) -> Result<&Entry, Er
 
 /// Checks that a change is for this state, has valid offsets, and leaves the state small enough for one record.
 fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &Soft) -> Result<(), ErrorCode> {
-    // A leader with a higher epoch, or one that has not read this state, has that of a deleted group of the same name.
+    // A change with a lower state epoch predates a reset. One with a higher state epoch, or from a leader that has not
+    // read this state, belongs to a deleted group of the same name.
     let is_unread = stored.leader_epoch == NO_EPOCH && change.leader_epoch != NO_EPOCH;
     if change.state_epoch != NO_EPOCH && (change.state_epoch != stored.state_epoch || is_unread) {
         return Err(ErrorCode::FencedStateEpoch);

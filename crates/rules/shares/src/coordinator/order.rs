@@ -7,7 +7,7 @@
 use types::{LeaderEpoch, Offset, TimestampMs};
 use wire::tags::ShareOrderField;
 
-/// A fence ends, because the positions start again if `__consumer_offsets` is replaced.
+/// How long a fence lasts. It must end, because the positions start again if `__consumer_offsets` is replaced.
 pub(super) const FENCE_TIMEOUT_MS: u64 = 3_600_000;
 
 /// The leader epoch and the high watermark of the group's partition of `__consumer_offsets`.

@@ -51,6 +51,7 @@ pub(super) struct Snapshot {
     pub(super) written_ms: TimestampMs,
     pub(super) state: ShareState,
     /// The group coordinator's request that last initialized the state. Older requests are rejected.
+    /// Its `OrderId` is the leader epoch and the high watermark of the group's partition of `__consumer_offsets`.
     pub(super) fence: Option<Fence>,
 }
 
@@ -65,7 +66,7 @@ impl ShareStateRecord {
         matches!(self.value, Value::Update { .. })
     }
 
-    /// Encodes the key and the value.
+    /// Encodes the key and the value. The value is `None` for a tombstone.
     pub fn to_bytes(&self) -> Result<(Bytes, Option<Bytes>), CodecError> {
         let ShareKey { group: group_id, topic_id, partition } = self.key.clone();
         // A tombstone has the key of a snapshot.
@@ -88,8 +89,9 @@ impl ShareStateRecord {
                     state_batches: encode_batches!(state.batches, share_snapshot_value),
                     ..Default::default()
                 };
-                // These are Vltava's tagged fields, which Kafka skips. `log_epoch` detects a truncation of the topic's
-                // log, and `deleted` counts the records that were deleted before they were finished.
+                // These are Vltava's tagged fields, which Kafka skips. `log_epoch` is a leader epoch of the topic's
+                // log, by which a truncation is detected. `deleted` counts the records that were deleted before the
+                // group had finished them.
                 value.set_share_replay_from(Some(*replay_from).filter(|offset| *offset != NO_OFFSET));
                 value.set_fence(fence.map(|Fence { id: OrderId(epoch, offset), at_ms }| ShareFenceField {
                     epoch,
@@ -100,6 +102,7 @@ impl ShareStateRecord {
                 value.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
+            // An update has one change, and the epoch of the snapshot that it follows.
             Value::Update { snapshot_epoch, change } => {
                 let mut value = ShareUpdateValue {
                     snapshot_epoch: *snapshot_epoch,

@@ -64,11 +64,13 @@ pub struct Soft {
     /// What has been rejected at a limit.
     pub rejections: Rejections,
     pub(super) partitions: Arc<dyn PartitionView>,
+    /// This coordinator's part of the memory of all coordinators of the node.
     pub(super) bytes: Share,
     pub(super) writes: u64,
     /// The log position when a request last wrote a record.
     pub(super) last_write: Offset,
-    /// Snapshots before this offset are being replaced, while `is_checkpointing`.
+    /// The start of the latest checkpoint, which gives every key a new snapshot. While `is_checkpointing`, the
+    /// snapshots before this offset are being replaced.
     pub(super) checkpoint: Offset,
     pub(super) is_checkpointing: bool,
     pub(super) next_checkpoint: Duration,
@@ -89,7 +91,8 @@ impl Soft {
 }
 
 impl ShareCoordinator {
-    /// The in-memory state of a coordinator that starts now. Its memory is counted in `total`.
+    /// Creates the soft state of a coordinator that has replayed its log into `self`, and becomes active now. `total`
+    /// is the memory of all share coordinators of the node, to which this adds the size of the loaded state.
     pub fn resume(
         &self,
         options: CoordinatorOptions,
@@ -97,8 +100,9 @@ impl ShareCoordinator {
         total: &Total,
         now: Now,
     ) -> Soft {
-        // The loaded log counts as checkpointed, and the first pruning deletes nothing: it only notes what the next one
-        // may delete.
+        // `position` is the base offset of the log's last batch. The loaded log counts as checkpointed up to there.
+        // Pruning deletes the start of the log, up to the offset that the previous pruning has noted. So the first one,
+        // with `prunable` at 0, deletes nothing.
         Soft {
             rejections: Rejections::default(),
             partitions,

@@ -47,7 +47,7 @@ pub struct ShareState {
     pub start_offset: Offset,
     /// The number of finished records from the start offset on; -1 if unknown.
     pub complete_count: i32,
-    /// Detects a truncation of the log. `None` if unknown.
+    /// The leader epoch in the log to which the state refers, which reveals a truncation. `None` if unknown.
     pub log_epoch: Option<LogEpoch>,
     /// The records that were deleted before they were finished.
     pub deleted: Option<DeletedRecords>,
@@ -76,7 +76,7 @@ impl ShareState {
         ShareState { batches: merge(&self.batches, &change.batches, header.start_offset), ..header }
     }
 
-    /// The same without batches.
+    /// Like `updated`, but the result has no batches.
     pub(super) fn header_after(&self, change: &ShareState) -> ShareState {
         // A change with a lower start offset is older than the state. A start offset of -1 leaves the offset as it is,
         // and does not make a change late.
@@ -103,8 +103,9 @@ impl ShareState {
     }
 }
 
-/// Combines batches into sorted, disjoint ones from `start_offset` on. Where they overlap, the higher delivery count
-/// wins, then the higher state. Equal neighbours are joined.
+/// Combines batches into sorted, disjoint ones from `start_offset` on. A batch is an inclusive range of offsets with
+/// one delivery state and count. Where batches overlap, the higher delivery count wins, then the later state in the
+/// order available, acquired, acknowledged, archiving, archived. Equal neighbours are joined.
 pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Vec<StateBatch> {
     let mut sorted: Vec<_> = old.iter().chain(new).filter(|batch| batch.last_offset >= start_offset).collect();
     sorted.sort_by_key(|batch| batch.first_offset);
@@ -143,7 +144,7 @@ pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Ve
             merged.push(StateBatch { first_offset: position, last_offset, state, delivery_count });
         }
 
-        // The batches end at the largest possible offset.
+        // If this batch ends at the largest possible offset, nothing can follow it.
         let Some(next) = last_offset.checked_add(1) else { return merged };
         position = next;
     }

@@ -101,12 +101,12 @@ impl<'a> Acknowledgements<'a> {
 }
 
 impl SharePartition {
-    /// Applies a member's acknowledgements. The response must wait for the write whose number is returned.
+    /// Applies the acknowledgements of the member `owner`. The partition stores its state with the share coordinator in
+    /// numbered writes, and this returns the number of the write that must be complete before the response is sent.
     ///
-    /// Offsets before the start offset are ignored, unless their lock may have timed out. The member must learn that
-    /// its acknowledgement came too late, because the record can have a dead letter.
-    /// `owner` identifies the member. A write stores changes with the share coordinator, and a dead letter is a failed
-    /// record's copy in the dead-letter topic.
+    /// The records before the start offset are finished. Acknowledgements of them are ignored, unless their lock may
+    /// have timed out. The member must then learn that it came too late, because the record may already be in the
+    /// dead-letter topic.
     pub fn acknowledge(
         &mut self,
         now: Now,
@@ -117,7 +117,8 @@ impl SharePartition {
         self.expire(now);
         let start = self.start_offset();
         let options = self.options;
-        // `timed_out_end` is the offset after the last one whose lock has timed out.
+        // `timed_out_end` is the offset after the last one whose lock has timed out, so any offset below it may be one.
+        // The runs ascend, so the first decides.
         if let Some((first, ..)) = acknowledgements.runs().next()
             && first < start.min(self.timed_out_end)
         {
@@ -130,8 +131,9 @@ impl SharePartition {
             if kind == AcknowledgeType::Renew && !options.allows_renewal {
                 return Err(AcknowledgeError::RenewalDisabled);
             }
-            // No record is in flight, so the member holds no lock.
+            // `ranges` has the states of the in-flight records, and ends after the last delivered offset.
             if start == self.ranges.end() {
+                // No record is in flight, so the member holds no lock.
                 return Err(AcknowledgeError::NotAcquired(first.max(start)));
             }
             if end > self.ranges.end() {
@@ -150,7 +152,7 @@ impl SharePartition {
                     // The record becomes available, possibly after a back-off, unless it has reached the delivery
                     // limit.
                     AcknowledgeType::Release => options.released(now, range.count),
-                    // The record is archived, after its dead letter if the group has a dead-letter topic.
+                    // The record is archived, after it has been copied to the dead-letter topic if the group has one.
                     AcknowledgeType::Reject => options.failed(Cause::Rejected),
                     AcknowledgeType::Renew => State::Acquired { owner, until: now.after_ms(options.lock_ms) },
                 })
@@ -161,7 +163,8 @@ impl SharePartition {
 
         // A renewal changes only a lock, which is not stored, so it waits for no write.
         let only_renews = acknowledgements.runs().all(|(.., kind)| kind == AcknowledgeType::Renew);
-        // `stored` is the number of the last complete write.
+        // `stored` is the number of the last complete write, which needs no wait. `last_write` is the number of the
+        // write that covers all changes so far.
         Ok(if only_renews { self.stored } else { self.last_write() })
     }
 }

@@ -16,7 +16,8 @@ use super::{Owner, SharePartition};
 const MAX_OVERSHOOT: i64 = 10_000;
 /// The window, and the limit of a fetch, while the broker's memory for share partitions is used up.
 const LOW_MEMORY_LOCKS: i64 = 32;
-/// The ranges that stalled dead letters may keep behind the window. They also have to fit into that record.
+/// The maximum number of ranges that may stay behind the window while dead letters cannot be written. They also have to
+/// fit into one record of the share coordinator.
 const MAX_STALLED_RANGES: usize = 10_000;
 
 /// A member's request for records.
@@ -115,8 +116,8 @@ struct Fetch {
 }
 
 impl Fetch {
-    /// Returns true if the offsets continue the previous range.
-    /// Adds the offsets to the result, and counts them against the request's limit.
+    /// Adds the offsets to the result, and counts them against the request's limit. Returns true if they were joined
+    /// with the previous range.
     fn add(&mut self, first: Offset, end: Offset, delivery_count: i16) -> bool {
         self.records_left -= end - first;
         if let Some(last) = self.acquired.last_mut()
@@ -144,6 +145,7 @@ impl SharePartition {
     }
 
     /// The first offset after the window, if that is full and has no record to deliver again.
+    /// The configured window counts here, not the smaller one that applies while memory is low.
     pub fn blocked_at(&self) -> Option<Offset> {
         let is_memory_low = false;
         let is_blocked =
@@ -178,18 +180,22 @@ impl SharePartition {
         self.options.max_locks.min(limit) - used
     }
 
-    /// Locks records of these batches for a member, and archives the offsets that have nothing to deliver.
+    /// Locks records of these batches for a member, and archives the offsets that have nothing to deliver. An archived
+    /// offset is never delivered. In each batch, the released records come first, and then the new ones.
     pub fn acquire(&mut self, now: Now, request: &Acquire, log: &LogRead) -> Vec<Acquired> {
-        // A record limit of `i32::MAX` is none, because `MaxRecords` is an int32.
+        // `i32::MAX` adds no limit, because `MaxRecords` is an int32.
         let record_limit = if request.is_memory_low { LOW_MEMORY_LOCKS } else { i32::MAX.into() };
         let mut fetch = Fetch {
             acquired: Vec::new(),
             lock: State::Acquired { owner: request.owner, until: now.after_ms(self.options.lock_ms) },
             records_left: request.max_records.min(record_limit),
             overshoot: if request.is_exact || request.is_memory_low { 0 } else { MAX_OVERSHOOT },
+            // In the mode `record_limit`, `BatchSize` does not split the result.
             batch_size: if request.is_exact { i64::MAX } else { request.batch_size },
             isolated: None,
         };
+        // `position` is the end of the previous batch. `self.ranges` has the state of the in-flight offsets, and its
+        // end is the first offset that has been neither delivered nor archived.
         let mut position = log.from;
         let mut free_locks = self.free_locks(request.is_memory_low);
 
@@ -217,17 +223,20 @@ impl SharePartition {
                 continue;
             }
             let allowed = fetch.records_left.min(free_locks);
-            // A fetch that is isolated to failing records takes no new ones.
+            // A fetch that `redeliver` has limited to failing records, which are near the delivery limit, takes no new
+            // ones.
             let is_full = allowed <= 0 || fetch.isolated.is_some();
             if is_full || self.delay.holds_back(now, self.options.delay_ms, batch, log.readable_end) {
                 break;
             }
 
+            // To reach the end of the batch, the overshoot may exceed both the request's limit and the window.
             let end = batch.end.min(first.saturating_add(allowed + fetch.overshoot));
             free_locks -= end - first;
-            // This is the first delivery of these records.
             let delivery_count = 1;
             let continues_range = fetch.add(first, end, delivery_count);
+            // `ranges` gets the same boundaries as the response, so a range's `original_len` is what was delivered
+            // together.
             if continues_range {
                 self.ranges.grow_last(end);
             } else {

@@ -19,9 +19,9 @@
 //! - Writes. One write to the share coordinator is in flight, and the next has all changes since. Acknowledgement
 //!   responses, redeliveries and dead letters wait for their write. A fenced write drops the share partition. Where
 //!   `acks=all` needs an fsync, the write first waits for the fsync of its records.
-//! - Lease. A successful write lets a replicated partition's leader serve the fetches that arrive within 50 ms of its
-//!   start. Without a recent write, a delivery waits for an empty one. A new leader waits 50 ms after it fences the old
-//!   one, so a deposed leader does not return accepted records.
+//! - Lease. A successful write lets a replicated partition's leader serve the fetches that arrive within 50 ms of the
+//!   write's start. Without a recent write, a delivery waits for one without changes. A new leader waits 50 ms after
+//!   it fences the old one, so a deposed leader does not return accepted records.
 //! - Start offset. The result of `share.auto.offset.reset` is stored before any delivery. Each new session has the
 //!   stored state read again, which reveals an offset reset.
 //! - Back-offs are only in memory too. A new leader continues with the last stored delivery count, and starts each
@@ -96,7 +96,7 @@ impl Options {
         // The back-off starts at `backoff_ms` and doubles with each delivery, up to `max_backoff_ms`.
         let first = Duration::from_millis(self.backoff_ms.max(0) as u64);
         let max = Duration::from_millis(self.max_backoff_ms.max(0) as u64).max(first);
-        // The group's keys prescribe the delay of each redelivery, so there is no jitter.
+        // The group's settings prescribe the delay of each redelivery, so there is no jitter.
         let backoff = Backoff::new(first, max).exact_delay(count.max(0) as u32).as_millis() as i64;
         if backoff > 0 { State::BackingOff { until: now.after_ms(backoff) } } else { State::Available }
     }
@@ -175,6 +175,7 @@ pub struct SharePartition {
     ranges: Ranges,
     /// The number of the last complete write.
     stored: u64,
+    /// The state of `vltava.share.delivery.delay.ms`. Its `until` is when the next new batch may be delivered.
     delay: Delay,
     lock_timeouts: u64,
     /// The offset after the last one whose lock has timed out.
@@ -184,9 +185,11 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Continues from the coordinator's state, whose batches are in order. Offsets between them are available.
+    /// Continues from the state that the share coordinator has stored. Each of `batches` is a range of offsets with one
+    /// state and one delivery count, and they are in order. Offsets between them are available.
     pub fn load(options: Options, start_offset: Offset, batches: &[StateBatch]) -> SharePartition {
         let mut ranges = Ranges::new(start_offset);
+        // The offset after a batch is computed below, and must not overflow.
         let is_valid = |batch: &&StateBatch| batch.first_offset <= batch.last_offset && batch.last_offset < Offset::MAX;
         for batch in batches.iter().filter(is_valid) {
             let count = batch.delivery_count.max(0);
@@ -194,7 +197,7 @@ impl SharePartition {
                 // Locks do not outlive a leader, so a stored acquisition counts as released.
                 DeliveryState::Available | DeliveryState::Acquired => State::Available,
                 DeliveryState::Acknowledged => State::Acknowledged,
-                // The cause is not stored.
+                // The cause is not stored, so it is inferred from the delivery count.
                 DeliveryState::Archiving if count >= options.delivery_limit => State::Archiving(Cause::DeliveryLimit),
                 DeliveryState::Archiving => State::Archiving(Cause::Rejected),
                 DeliveryState::Archived => State::Archived,
@@ -214,8 +217,8 @@ impl SharePartition {
             timed_out_end: 0,
             are_letters_stalled: false,
         };
-        // This fails the available records that have reached the delivery limit. No back-off is running yet, so the
-        // time is not used.
+        // The delivery limit may have been lowered, so this starts archiving the available records that have reached
+        // it. No back-off is running yet, so the time is not used.
         partition.configure(Now::default(), options);
         partition
     }
@@ -294,12 +297,13 @@ impl SharePartition {
             return 0;
         }
         let deleted = self.skip(self.start_offset(), log_start);
+        // This moves the start offset past the finished records.
         self.ranges.compact();
         deleted
     }
 
-    /// Archives the offsets before `end` that wait for a delivery, because they have no record to deliver. Returns
-    /// their number.
+    /// Archives the offsets in `first..end` that wait for a delivery. The caller has found that they have no record to
+    /// deliver. Returns their number.
     fn skip(&mut self, first: Offset, end: Offset) -> i64 {
         let mut skipped = 0;
         if first < end {
@@ -316,9 +320,8 @@ impl SharePartition {
         skipped
     }
 
-    /// While dead letters cannot be written, the window moves on without them. Otherwise it waits for them, so that
-    /// failing members cannot outrun the writer.
-    /// The window is the limit on records in flight, `share.partition.max.record.locks`.
+    /// While dead letters cannot be written, the window of in-flight records (`share.partition.max.record.locks`) moves
+    /// on without them. Otherwise it waits for them, so that failing members cannot outrun the writer of the letters.
     pub fn set_letters_stalled(&mut self, are_stalled: bool) {
         self.are_letters_stalled = are_stalled;
     }
@@ -369,9 +372,10 @@ impl SharePartition {
             return None;
         }
 
+        // `begun` is the number of the write in flight.
         self.ranges.begun = self.stored + 1;
         self.ranges.is_changed = false;
-        // Only the ranges that have changed since the last complete write are sent.
+        // `range.write` is the number of the write that a range's last change goes into. Stored ranges are left out.
         Some(StateWrite {
             start_offset: self.start_offset(),
             complete_count: self.ranges.count(State::is_final).try_into().unwrap_or(i32::MAX),

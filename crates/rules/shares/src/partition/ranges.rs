@@ -14,9 +14,15 @@ const KEPT_RANGES: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Available,
-    BackingOff { until: Duration },
-    Acquired { owner: Owner, until: Duration },
+    BackingOff {
+        until: Duration,
+    },
+    Acquired {
+        owner: Owner,
+        until: Duration,
+    },
     Acknowledged,
+    /// The record waits for its copy to be written to the dead-letter topic.
     Archiving(Cause),
     Archived,
 }
@@ -47,8 +53,9 @@ pub(super) struct Range {
     /// The delivery count.
     pub(super) count: i16,
     /// The length of the range in which these records were first delivered or loaded.
+    /// Redeliveries near the delivery limit are capped at a fraction of it.
     pub(super) original_len: i64,
-    /// The number of the write that has the last stored change.
+    /// The number of the write that stores its last change; 0 if it has needed none.
     pub(super) write: u64,
 }
 
@@ -182,6 +189,7 @@ impl Ranges {
                 return false;
             }
             range.end = next.end;
+            // The joined range is stored only when the later of the two writes is complete.
             range.write = range.write.max(next.write);
             true
         });

@@ -10,7 +10,8 @@
 //!        │  in the bucket   │  PUT in flight │  not read yet   │
 //! ```
 //!
-//! `released` follows `uploaded`, or the log end offset while the replication is direct.
+//! `released` follows `uploaded`, or the log end offset while the replication is *direct*. The mode says when that is:
+//! `never`, `always`, or `auto`, which is direct when that is cheaper or the store is slow.
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ use types::{LeaderEpoch, NO_OFFSET, Offset, canary};
 
 use crate::wal::{Reference, Referral, Section};
 
-/// A leader can always remember this many sections for its followers. One that is further behind gets the records.
+/// A leader can always remember this many sections. A follower that is further behind gets the records themselves.
 const MIN_REFERENCES: usize = 32;
 /// A leader that does not know what the bucket has uploads a log of this size again, and rolls a larger one.
 /// Mode `never` uploads any size: it commits nothing above a gap, and tiering needs committed records.
@@ -160,8 +161,8 @@ impl DisklessState {
         log_bytes: u64,
     ) -> DisklessState {
         let role = match leader_epoch {
-            // Nothing is known about the bucket's content yet.
-            // The followers were already offered the whole log.
+            // `None` means that nothing is known about the bucket's content yet. The followers were already offered the
+            // whole log, so it stays released.
             Some(epoch) => {
                 Role::Leader(Progress { released: log.end, ..Progress::new(epoch, mode, None, log, log_bytes) })
             }
@@ -358,7 +359,8 @@ impl DisklessState {
     /// That is `None` if the run has ended.
     pub fn skip_upload(&mut self, run: &Run, tiered_end: Offset, log: LogOffsets) -> Option<Offset> {
         self.in_run(run, |progress| {
-            // Only an upload releases records.
+            // Only an upload releases records to the followers, so tiered ones above `released` are not skipped. Those
+            // below `local_start` have left the disk and cannot be uploaded.
             let end = tiered_end.min(progress.released).max(log.local_start);
             progress.cursor = progress.cursor.max(end);
             progress.uploaded = progress.uploaded.max(end);
@@ -384,8 +386,11 @@ impl DisklessState {
         self.in_run(run, |progress| progress.cursor = next).is_some()
     }
 
-    /// This section and all earlier ones are in the bucket. `read_at` is when it was read, if it ended the log then.
-    /// `max_references` is the number of uncommitted sections that followers can be referred to.
+    /// Notes that this section and all earlier ones are in the bucket, and lets the followers fetch up to
+    /// `section.next`, the offset after its last record. Does nothing if `run` has ended.
+    ///
+    /// `read_at` is the time at which the uploader read the section, and is given only if the section reached the log
+    /// end then. `max_references` limits the sections that the leader remembers for followers to download.
     pub fn finish_upload(
         &mut self,
         run: &Run,
@@ -400,7 +405,7 @@ impl DisklessState {
             if progress.uploaded >= log.end {
                 progress.waiting_since = None;
             } else if read_at.is_some() {
-                // Any later record was appended after the read.
+                // The records that still wait were appended after that read, so none has waited for longer.
                 progress.waiting_since = read_at;
             }
 
@@ -410,7 +415,8 @@ impl DisklessState {
             }
             progress.released = section.next;
 
-            // A follower that joins the ISR is one section behind the high watermark.
+            // The oldest sections are dropped to stay within the limit. So are committed ones, except for one that ends
+            // at the high watermark: a follower that joins the ISR is one section behind it.
             let sections = &mut progress.sections;
             while sections.len() >= max_references
                 || sections.front().is_some_and(|oldest| oldest.next < log.high_watermark)
@@ -421,10 +427,12 @@ impl DisklessState {
         });
     }
 
-    /// Returns the referral for a follower at this offset, and whether it gets the records themselves. `download` is
-    /// the bytes that it can still download, if it downloads at all. While uploads fail, it also gets the records that
-    /// wait for them.
-    /// A referral has the references to the sections that the follower downloads instead. Returns `None` on a follower.
+    /// Returns the referral for a follower at this offset, and whether it gets the records themselves. A referral has
+    /// the references to the sections that the follower downloads instead. Returns `None` if this replica does not
+    /// lead.
+    ///
+    /// `download` is the bytes that the follower can still download, if it downloads at all. While uploads fail, it
+    /// also gets the records that wait for them.
     pub fn refer(
         &self,
         offset: Offset,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use types::{Offset, TimestampMs, Uuid};
 
-/// The searches of one minute, and of one sample.
+/// The maximum number of searches in one minute, and so in one sample.
 const MAX_SEARCHES: i64 = 10_000;
 const MINUTE_MS: i64 = 60_000;
 /// The earlier high watermarks that are kept of each partition, about a minute apart.
@@ -68,7 +68,7 @@ impl Entry {
 struct KnownLog {
     bounds: Bounds,
     measured_ms: TimestampMs,
-    /// The last sample that has found a higher end than the one before it.
+    /// The time of the last sample that has found a higher end than the one before it.
     grown_ms: TimestampMs,
     /// The last sample in which the leader responded, and the last in which a group had an offset here.
     measured_in: u64,
@@ -126,13 +126,15 @@ impl KnownLog {
 pub struct Backlogs {
     logs: BTreeMap<PartitionId, KnownLog>,
     sample: u64,
-    /// The searches that are allowed, and when that was computed.
+    /// The number of searches that are still allowed, and when that was computed.
     allowance: i64,
     allowed_ms: TimestampMs,
 }
 
 impl Backlogs {
-    /// Starts a sample with the leaders' responses and the groups' offsets. Returns the offsets to search from.
+    /// Starts a sample. `measured` has the bounds of the partitions whose leaders have responded, and `positions` has
+    /// each group's committed offsets. Returns the offsets from which the caller should search for the oldest unread
+    /// record. The caller passes the results to `learn`.
     pub fn plan(
         &mut self,
         measured: impl IntoIterator<Item = (PartitionId, Bounds)>,
@@ -146,10 +148,12 @@ impl Backlogs {
         }
 
         for (id, offset) in positions {
+            // A partition whose leader has never responded has no bounds to compare the offset with.
             let Some(log) = self.logs.get_mut(&id) else { continue };
             log.used_in = sample;
             // Retention may have deleted the records at the group's offset.
             let from = offset.max(log.bounds.start);
+            // A group that has caught up gets no entry. An existing entry keeps the result of its search.
             if from < log.bounds.end {
                 let unread = Unread { offset: from, timestamp: None };
                 let new = Entry { unread, is_provisional: false, first_sample: sample, last_sample: sample };
@@ -203,6 +207,7 @@ impl Backlogs {
         let Some(log) = self.logs.get_mut(&id) else { return };
         let mut entries = std::mem::take(&mut log.entries);
         for (from, entry) in entries.iter_mut().filter(|(_, entry)| entry.needs_search()) {
+            // The search started at `unread.offset`, which an earlier search may have moved beyond the group's offset.
             let Some(found) = results.get(&entry.unread.offset) else { continue };
             // A record at or beyond the measured end was appended after the measurement, so it is no part of this
             // backlog.
@@ -219,13 +224,14 @@ impl Backlogs {
         log.entries = entries;
     }
 
-    /// The oldest unread record behind an offset and since when it has waited, if a group was there in the last sample.
+    /// The oldest unread record behind an offset and since when it has waited. `None` unless a group was at that offset
+    /// in the last sample, and a search has found the record.
     pub fn waiting(&self, id: PartitionId, from: Offset) -> Option<(Offset, TimestampMs)> {
         let unread = self.logs.get(&id)?.entries.get(&from)?.unread;
         Some((unread.offset, unread.timestamp?))
     }
 
-    /// The last sample's time at which the log did not have this offset yet.
+    /// The last known time at which the log did not have this offset yet.
     pub fn absent_at(&self, id: PartitionId, offset: Offset) -> Option<TimestampMs> {
         self.logs.get(&id)?.absent_at(offset)
     }
@@ -235,6 +241,7 @@ impl Backlogs {
         let log = self.logs.get(&id)?;
         let from = offset.max(log.bounds.start);
         let is_stale = log.measured_in != self.sample;
+        // An offset without an entry has nothing behind it.
         let unread = log.entries.get(&from).map_or(Unread { offset: from, timestamp: None }, |entry| entry.unread);
         let age_ms = match unread.timestamp {
             // While a partition is offline the age stands still, because no consumer could read the record.

@@ -13,20 +13,21 @@ use activity_reports::DAY_MS;
 use activity_reports::changes::{Change, action, kind, outcome};
 use types::TimestampMs;
 
-/// For each [`Class`] but the gaps.
+/// One user's daily budget in each `Class` but the gaps.
 pub(super) const USER_BYTES_PER_DAY: usize = 2 << 20;
 /// An administrator's single command can change every topic.
 const ADMINISTRATOR_BYTES_PER_DAY: usize = 32 << 20;
-/// Every reader sees each gap, whatever its filter. This is about 50.
+/// Every reader sees each gap, whatever its filter, so this allows only about 50 gaps.
 const GAP_BYTES_PER_DAY: usize = 16 << 10;
-/// What a service reports for all its users. Further entries are summed up under its own name.
+/// One service's daily budget for all its users together. Further entries are summed up under its own name.
 pub(super) const SERVICE_BYTES_PER_DAY: usize = 64 << 20;
 /// Further users share their budgets and their sum.
 const MAX_USERS: usize = 4_096;
-/// The keys of a sum that name a resource, and all its keys.
+/// A sum gets new keys that name a resource only while it has fewer keys than this.
 const MAX_NAMED_KEYS: usize = 20;
+/// With this many keys, a sum counts all further kinds of change as `other`.
 const MAX_KEYS: usize = 50;
-/// A sum is written after as long as its user has been over a budget, within these bounds.
+/// A sum is delayed by the time for which its user has been over a budget, within these bounds.
 const MIN_SUM_DELAY_MS: TimestampMs = 10_000;
 const MAX_SUM_DELAY_MS: TimestampMs = 3_600_000;
 
@@ -83,7 +84,8 @@ struct Sum {
 }
 
 impl Budgets {
-    /// Adds an entry of this size to its user's budget. Returns whether it fits.
+    /// Adds an entry of this size to its user's budget. Returns whether it fits. An administrator has a larger budget
+    /// for deletions and for the class `Other`.
     pub(super) fn spend(&mut self, change: &Change, bytes: usize, is_administrator: bool, now_ms: TimestampMs) -> bool {
         if self.is_service_exhausted(change, now_ms) {
             return false;
@@ -172,6 +174,7 @@ impl Budgets {
         let mut entries = Vec::new();
         for (action, sums) in [(action::SUM_UP, &mut self.omitted), (action::ROUTINE, &mut self.routine)] {
             for (user, sum) in sums.extract_if(.., |_, sum| sum.due_ms <= due_ms) {
+                // The entry lists the counts in `after`, which in other entries has the values after the change.
                 let after = sum.counts.into_iter().map(|(key, count)| (key, count.to_string())).collect();
                 let entry = Change::new(action, kind::USER, &user);
                 entries.push(Change { at_ms: now_ms, user, outcome: outcome::DONE.to_owned(), after, ..entry });
@@ -181,7 +184,8 @@ impl Budgets {
     }
 }
 
-/// Adds a change to its user's sum. `due_ms` is for a new one.
+/// Adds a change to its user's sum, under a key such as `delete topic orders`: the verb, the kind of resource, and its
+/// name. `due_ms` is when the sum is to be written. It applies only if this change starts the sum.
 fn count(sums: &mut BTreeMap<String, Sum>, user: &str, change: &Change, due_ms: TimestampMs) {
     let user = key_in(sums, user);
     let counts = &mut sums.entry(user).or_insert(Sum { due_ms, counts: BTreeMap::new() }).counts;

@@ -12,8 +12,9 @@ use types::{NodeId, Str};
 pub struct Census {
     pub replicas: i32,
     pub leaders: i32,
+    /// Counted over the whole cluster, whereas `replicas` and `leaders` are this broker's.
     pub non_preferred_leaders: i32,
-    /// The topics with a partition that is offline, under-replicated or being reassigned, in order.
+    /// The topics with a partition that is offline, under-replicated or being reassigned, sorted by name.
     pub unhealthy_topics: Vec<Str>,
 }
 
@@ -25,6 +26,7 @@ impl LastCensus {
     /// Returns the census of this image, and counts only if the last one is of another image.
     pub fn of(&self, image: &Arc<ClusterImage>, broker: NodeId) -> Arc<Census> {
         let (counted_image, census) = self.0.lock().clone();
+        // The `Weak` keeps the old image's allocation, so no other image can have its address.
         if counted_image.as_ptr() == Arc::as_ptr(image) {
             return census;
         }
@@ -36,6 +38,7 @@ impl LastCensus {
 
 fn count(image: &ClusterImage, broker: NodeId) -> Census {
     let mut census = Census::default();
+    // The image returns its topics in the order of their names.
     for topic in image.topics() {
         let mut is_unhealthy = false;
         for partition in topic.partitions.values() {

@@ -1,7 +1,8 @@
 //! The administrative changes that this node has yet to write to the history's topic.
 //!
-//! A request only adds to this queue, so it never waits for the topic. What exceeds a limit is marked by a gap, and
-//! summed up for its user (`budgets.rs`).
+//! A request only adds to this queue, so it never waits for the topic. A separate task, the *writer*, empties it. The
+//! changes that exceed a limit are marked by a gap, and only counted: a *sum* is an entry with one user's counts
+//! (`budgets.rs`).
 //!
 //! A *gap* is an entry that marks missing changes. A *service* is a process beside the brokers, such as the Schema
 //! Registry, that reports its callers' changes. Each of its instances sends heartbeats, so that its crash leaves a gap.
@@ -18,10 +19,10 @@ use types::{CHANGE_HISTORY, NodeId, TimestampMs, Uuid};
 use super::budgets::Budgets;
 
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-/// The instances of services whose timeout this node notices, and those with one principal.
+/// The maximum number of service instances whose timeout this node notices, in total and with one principal.
 const MAX_INSTANCES: usize = 4_096;
 const MAX_INSTANCES_PER_SERVICE: usize = 256;
-/// Every reader sees a gap, so it names no user.
+/// The cause in the gap for an exceeded budget. Every reader sees a gap, so it names no user.
 const SUMMED_UP: &str = "has only counted the changes of a user beyond its daily budget; see the sum-up entries";
 
 #[derive(Debug)]
@@ -55,6 +56,7 @@ struct State {
 #[derive(Debug)]
 struct Instance {
     service: String,
+    /// The number of its last heartbeat, which gives the gap of each timeout another id.
     sequence: u64,
     heard_ms: TimestampMs,
     /// The highest epoch of an active broker at that time. The brokers up to it have received the instance's heartbeats
@@ -75,7 +77,8 @@ impl Changes {
         }
     }
 
-    /// Adds a user's change, within that user's budget.
+    /// Adds a user's change, within that user's daily budget of bytes. An administrator's budget is larger for some
+    /// kinds of changes.
     pub fn add(&self, change: Change, is_administrator: bool, now_ms: TimestampMs) {
         self.add_to(&mut self.state.lock(), change, is_administrator, now_ms);
     }
@@ -85,7 +88,8 @@ impl Changes {
         // This limits the length of the change's texts.
         change.shorten();
         if state.bytes >= MAX_QUEUED_BYTES {
-            // One gap marks all changes that are dropped in a row, so the result of `omit` does not matter here.
+            // `omit` counts the change in its user's sum. One gap marks all changes that are dropped in a row, so
+            // the result, whether this is the user's first omitted change of the day, does not matter here.
             state.budgets.omit(&change, now_ms);
             if !state.is_dropping {
                 self.push_gap(state, "could not write the history, and has dropped changes", now_ms);
@@ -108,6 +112,7 @@ impl Changes {
 
     /// Counts a request that its application repeats all the time. Its user gets one entry an hour for those.
     pub fn count_routine(&self, change: &Change, now_ms: TimestampMs) {
+        // The result is true if this starts a sum, whose due time the writer must include in its wait.
         if self.state.lock().budgets.count_routine(change, now_ms) {
             self.added.notify_one();
         }
@@ -119,6 +124,7 @@ impl Changes {
         if state.budgets.reject_report(&service, now_ms) {
             let cause = format!("a service may not report its changes; it needs Write on {CHANGE_HISTORY} by name");
             let gap = Change { reported_by: Some(service), ..Change::gap(&cause, now_ms) };
+            // The gap counts towards the service's budget for gaps, which is the same for administrators.
             let is_administrator = false;
             self.add_to(&mut state, gap, is_administrator, now_ms);
         }
@@ -149,6 +155,7 @@ impl Changes {
         self.added.notify_one();
     }
 
+    /// Queues a gap that this node itself reports. It bypasses the budgets and the limit of the queue.
     fn push_gap(&self, state: &mut State, cause: &str, now_ms: TimestampMs) {
         let json = self.encode(state, Change::gap(&format!("node {} {cause}", self.node), now_ms));
         self.push(state, json);
@@ -185,8 +192,9 @@ impl Changes {
         self.add_due(TimestampMs::MAX, now_ms);
     }
 
-    /// Adds the sums that are due by `due_ms`, and the gaps of services that have timed out. Returns when the next may
-    /// be due.
+    /// Queues the sums that are due by `due_ms`, and the gaps of services that have timed out. Returns when the next
+    /// may be due, or `None` if nothing is pending or the queue is full. With a full queue, `wait` returns at once, and
+    /// calls this again after the next write.
     fn add_due(&self, due_ms: TimestampMs, now_ms: TimestampMs) -> Option<TimestampMs> {
         let state = &mut *self.state.lock();
         // While the queue is full, the sums grow instead of the queue.
@@ -197,16 +205,18 @@ impl Changes {
 
         let has_timed_out = |_: &String, instance: &mut Instance| now_ms - instance.heard_ms >= Heartbeat::TIMEOUT_MS;
         for (id, instance) in Vec::from_iter(state.instances.extract_if(.., has_timed_out)) {
-            // Each broker writes this gap, and readers skip the repeated id.
+            // Each broker that has had the heartbeats writes this gap with the same id, and readers skip the repeats.
             let id = format!("{id}-timeout-{}", instance.sequence);
             let cause = "a service crashed or lost its connection, so its changes before this time may be missing";
             let gap = Change { id, reported_by: Some(instance.service), ..Change::gap(cause, now_ms) };
+            // The gap counts towards the service's budget for gaps, which is the same for administrators.
             let is_administrator = false;
             self.add_to(state, gap, is_administrator, now_ms);
         }
 
         let sums = state.budgets.take_sums(due_ms, now_ms);
-        // Routine requests are summed up by design, so only the sum of omitted changes needs a gap.
+        // A `SUM_UP` entry counts omitted changes, which need a gap. The other sums are those of `count_routine`, for
+        // requests that are only ever counted.
         if sums.iter().any(|sum| sum.action == action::SUM_UP) {
             self.push_gap(state, SUMMED_UP, now_ms);
         }

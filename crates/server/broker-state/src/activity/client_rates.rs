@@ -71,6 +71,7 @@ impl Meter {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pair {
+    /// The produced bytes, the fetched bytes and the produced records per second.
     pub rates: Values,
     pub produced_at_ms: Option<TimestampMs>,
     pub has_fetched: bool,
@@ -93,6 +94,7 @@ impl Pair {
 #[derive(Debug, Default)]
 struct Used {
     meters: Vec<Arc<Meter>>,
+    /// The number of topics in all these meters.
     counts: usize,
     /// How many of the meters [`ClientRates::for_each_new`] has visited.
     visited: usize,
@@ -159,6 +161,7 @@ impl ClientRates {
     }
 
     /// True unless the connection's last fetch was in this interval, and its topics had the same fingerprint.
+    /// A fetch without records needs to be counted only then. `fingerprint` identifies the set of fetched topics.
     #[inline]
     pub fn is_first_fetch(&self, meter: &Meter, fingerprint: u64) -> bool {
         // The sum changes with the interval and with the set of topics, so one atomic value covers both.
@@ -168,15 +171,18 @@ impl ClientRates {
         is_first
     }
 
-    /// Turns the counts of an interval into rates, and passes each to `visit`.
+    /// Ends an interval that has lasted `seconds`, and turns its counts into rates. It also passes the counts of each
+    /// connection and topic to `visit`, even those for which the sample has no space.
     pub(super) fn sample(&self, seconds: f32, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
         let used = std::mem::take(&mut *self.used.lock());
+        // In the new interval, `is_first_fetch` is true again for each connection.
         self.interval.fetch_add(1, Ordering::Relaxed);
         let mut sample = self.sample.lock();
         sample.seconds = seconds;
         sample.end_ms = now_ms;
 
-        // Short-lived clients must not displace the active ones.
+        // A pair without traffic in the previous sample stays for `IDLE_MS`, but is dropped early if the new pairs
+        // might not fit otherwise. `used.counts` is an upper bound on their number.
         let pairs = &mut sample.pairs;
         let is_crowded = pairs.len() + used.counts > MAX_PAIRS;
         pairs.retain(|_, pair| {
@@ -189,8 +195,8 @@ impl ClientRates {
             let topics = std::mem::take(&mut *meter.topics.lock());
             for (topic, counts) in topics {
                 visit(&meter.identity, topic, counts);
-                // Readers that find no records must not displace active clients either, so they may fill only half of
-                // the list.
+                // Readers that find no records must not displace active clients either, so they get a new pair only
+                // while the sample is less than half full.
                 let limit = if counts.produced_bytes + counts.fetched_bytes > 0 { MAX_PAIRS } else { MAX_PAIRS / 2 };
                 let key = (meter.identity.clone(), topic);
                 if pairs.len() < limit || pairs.contains_key(&key) {
@@ -219,7 +225,7 @@ impl ClientRates {
         !meters.is_empty()
     }
 
-    /// Visits the last sample. Returns whether the list is at its limit.
+    /// Visits the pairs of the last sample. Returns whether their number has reached `MAX_PAIRS`.
     pub fn for_each(&self, mut visit: impl FnMut(&Identity, Uuid, &Pair)) -> bool {
         let pairs = &self.sample.lock().pairs;
         for ((identity, topic), pair) in pairs.iter() {
@@ -230,7 +236,7 @@ impl ClientRates {
 
     /// The same for the time from the last sample's start until now. A pair can be visited several times, with parts of
     /// its rates.
-    /// Returns whether the list is at its limit.
+    /// Returns whether the last sample has reached `MAX_PAIRS`.
     pub fn for_each_current(&self, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, &Pair)) -> bool {
         let sample = self.sample.lock();
         let seconds = (sample.seconds + (now_ms - sample.end_ms) as f32 / 1_000.0).max(1.0);

@@ -14,6 +14,7 @@ use super::{Meter, shortened};
 
 /// Kafka's APIs have keys below this.
 const API_KEYS: usize = 104;
+/// In `ClientUsage::versions`: the connection has not used the API.
 const UNUSED: u8 = u8::MAX;
 
 /// An open connection.
@@ -26,7 +27,7 @@ pub trait Connected: Send + Sync {
 
     fn usage(&self) -> &ClientUsage;
 
-    /// The id of the SCRAM password with which it has authenticated.
+    /// The id of the SCRAM password with which it has authenticated. `None` after any other authentication.
     fn password_id(&self) -> Option<u64>;
 }
 
@@ -53,7 +54,7 @@ impl Clients {
 
     /// The connections of a principal, by id.
     pub fn of_principal(&self, principal: &str) -> Vec<(u64, Client)> {
-        // The copy releases the lock: dropping the last reference to a connection takes it too.
+        // The copy lets the lock be released at once, because dropping the last reference to a connection takes it too.
         let connections = self.0.lock().clone();
         let own = |connection: Arc<dyn Connected>| connection.is_of(principal).then(|| connection.client())?;
         connections.into_iter().filter_map(|(id, connection)| Some((id, own(connection.upgrade()?)?))).collect()
@@ -80,10 +81,11 @@ impl Clients {
         }
     }
 
-    /// The clients, each with the sum of its connections. Other nodes come last.
+    /// The clients, each with the sum of its connections. The cluster's own nodes come last.
     pub fn list(&self) -> Vec<Client> {
         let mut clients = Vec::new();
         self.for_each(&mut |client, _| clients.push(client));
+        // `shared_sort_by` is a stable `sort_by` that generates less machine code.
         clients.shared_sort_by(|a, b| identity(a).cmp(&identity(b)));
         // The connections of one client are adjacent after the sort, and are merged into the first of them.
         clients.dedup_by(|next, kept| {

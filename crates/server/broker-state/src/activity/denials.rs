@@ -10,7 +10,7 @@ use wire::describe_activity_response::Denial;
 use super::shortened;
 use crate::authorization::Question;
 
-/// Different denials that are kept. A further one replaces the oldest.
+/// The maximum number of different denials that are kept. A further one replaces the oldest.
 const MAX_DENIALS: usize = 200;
 
 /// Recent denials, newest first. A repetition is counted and moves to the front.
@@ -18,7 +18,8 @@ const MAX_DENIALS: usize = 200;
 pub struct Denials(Mutex<VecDeque<Denial>>);
 
 impl Denials {
-    /// Records an authorization check that has been denied.
+    /// Records an authorization check, `question`, that `authorizer` has denied. The principal and the resource's name
+    /// are truncated to a fixed number of characters.
     pub fn add(&self, question: &Question<'_>, authorizer: &Authorizer, now_ms: TimestampMs) {
         let Question { principal, host, operation, resource, api, .. } = *question;
         // The decision is made again to find its reason. A denial for lack of an allowing ACL has no ACL to show.

@@ -17,12 +17,12 @@ use types::{REDRIVE_GROUP_PREFIX, SharedSort, TimestampMs};
 const HISTORY_BYTES: usize = 16 << 20;
 /// Up to this number of rows a sample is so cheap that a request waits for a new one.
 const FEW_ROWS: usize = 1_000;
-/// How long it waits, because a partition's leader may not respond.
+/// How long a request waits for that sample, because a partition's leader may not respond.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The time between the samples that requests cause, with few rows and with many.
 const MIN_INTERVALS_MS: [TimestampMs; 2] = [1_000, 4_000];
-/// A larger sample extends that time by this much for each row, or for each pair of a group and a partition. So
-/// requests cannot make the sampler take more than a small part of a core.
+/// The time between requested samples of many rows is at least this much for each row, and for each pair of a group and
+/// a partition. So requests cannot make the sampler take more than a small part of a core.
 const INTERVAL_US_PER_ROW: i64 = 3_000;
 const INTERVAL_US_PER_POSITION: i64 = 500;
 /// A scrape of the metrics requests a sample if the last one is this old.
@@ -41,7 +41,7 @@ pub struct Progress {
     pub lag: i64,
     /// How long the oldest unread record has waited, in the partitions where that is known.
     pub age_ms: i64,
-    /// Whether it is unknown in a partition with a lag.
+    /// Whether that time is unknown in a partition with a lag.
     pub lacks_an_age: bool,
     /// Whether an offset of a partition is unknown or out of date.
     pub is_incomplete: bool,
@@ -52,6 +52,7 @@ pub struct Progress {
 
 #[derive(Clone, Debug)]
 pub struct Row {
+    /// The group's id and the topic's id.
     pub key: Key,
     pub progress: Progress,
     /// The offsets that the group finishes per second.
@@ -100,7 +101,8 @@ impl Row {
         }
     }
 
-    /// The larger, the more the metrics need the row. A short wait does not count, so that the order is steadier.
+    /// The sort key for the metrics: the larger, the more they need the row. A short wait does not count, so that the
+    /// order is steadier.
     fn urgency(&self) -> (i64, i64) {
         (self.age_ms().filter(|age_ms| *age_ms >= GroupLag::BEHIND_MS).unwrap_or(0), self.progress.lag)
     }
@@ -108,7 +110,7 @@ impl Row {
 
 #[derive(Debug, Default)]
 pub struct LagSample {
-    /// In the order of [`GroupLag::rank`], the largest first.
+    /// The rows that have waited for `GroupLag::BEHIND_MS` come first. Within both parts, the largest lag is first.
     pub rows: Vec<Row>,
     /// The indexes of the rows that the metrics report, the most urgent first.
     pub for_metrics: Vec<usize>,
@@ -193,15 +195,21 @@ impl Lags {
         });
         let mut rows: Vec<Row> = rows.collect();
 
+        // The history keeps three series for each row, in this order: the lag, the rate, and 1 for an incomplete
+        // sample.
         let values = |row: &Row| [row.progress.lag as f32, row.rate, f32::from(row.progress.is_incomplete)];
         self.history.lock().record(now_ms, rows.iter().map(|row| (row.key.clone(), values(row))));
+        // `rank` is the pair of whether the row has waited for `GroupLag::BEHIND_MS`, and its lag. `shared_sort_by_key`
+        // is `sort_by_key` with less generated code.
         rows.shared_sort_by_key(|row| Reverse(GroupLag::rank(row.waited_ms, row.progress.lag)));
 
-        // A redrive's group only stores the progress of resending dead letters. No consumer follows its offsets.
+        // The metrics omit a row without partitions, and the group of a redrive, which only stores the progress of
+        // resending dead letters. `key.0` is the group id.
         let is_reported = |row: &Row| row.progress.partitions > 0 && !row.key.0.starts_with(REDRIVE_GROUP_PREFIX);
         let mut for_metrics: Vec<usize> = (0..rows.len()).filter(|index| is_reported(&rows[*index])).collect();
         for_metrics.shared_sort_by_key(|index| Reverse(rows[*index].urgency()));
 
+        // A position is one group in one partition. A sample that costs more may be requested less often.
         let positions: usize = rows.iter().map(|row| row.progress.partitions).sum();
         let min_interval_ms =
             (rows.len() as i64 * INTERVAL_US_PER_ROW).max(positions as i64 * INTERVAL_US_PER_POSITION) / 1_000;

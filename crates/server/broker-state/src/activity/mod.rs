@@ -51,7 +51,7 @@ use runtime::Clock;
 use storage::LogDirectory;
 use types::{NodeId, Str, TimestampMs, Uuid};
 
-/// With the history of the lag, a broker's graphs take at most 32 MiB.
+/// With the 16 MiB for the history of the lag, these two limits keep a broker's graphs within 32 MiB.
 const TOPIC_HISTORY_BYTES: usize = 15 << 20;
 const CONNECTOR_HISTORY_BYTES: usize = 1 << 20;
 
@@ -68,13 +68,16 @@ pub struct RecentActivity {
     pub denials: Denials,
     pub old_password_logins: OldPasswordLogins,
     pub rejected_requests: RejectedRequests,
+    /// The clients that have lately used API versions that Apache Kafka 4 has removed.
     pub removed_versions: RemovedVersions,
+    /// Counts over all partitions, which are cached for one metadata image.
     pub census: LastCensus,
     pub topic_users: TopicUsers,
     pub connector_topics: ConnectorTopics,
     /// The local topics that a table service has polled since the last survey.
     pub polled_by_tables: Mutex<BTreeSet<Uuid>>,
     pub user_bytes: Mutex<UserBytes>,
+    /// The administrative changes that this node has yet to write to the history's topic.
     pub changes: Changes,
     clock: Clock,
 }
@@ -104,7 +107,8 @@ impl RecentActivity {
         }
     }
 
-    /// Samples all rates if a new interval has begun, and returns whether it has.
+    /// If a new sample interval has begun, computes the rates of the one that has ended, and adds those of topics and
+    /// source connectors to their histories. Returns whether it has sampled.
     pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &MetadataCache) -> bool {
         let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return false };
         self.sample_clients(&interval, cluster);
@@ -113,11 +117,13 @@ impl RecentActivity {
             return true;
         }
 
-        // A series has a name and a topic, and the name is empty for the topic's own.
+        // The key of a series is a name and a topic id. The name is empty for a topic's own series.
         let topics = interval.topics.into_iter().map(|(id, rates)| ((Str::default(), id), rates));
         self.topic_history.lock().record(interval.start_ms, topics);
 
-        // A source connector's rates are the sums over its tasks' producers. `rates[0]` is the produced bytes.
+        // A source connector's rates are the sums over its tasks' producers, which `source_connector` recognizes by
+        // their client ids. `pair` is the traffic of one client in one topic, and `rates[0]` is its produced bytes per
+        // second.
         let mut connectors: BTreeMap<Key, Values> = BTreeMap::new();
         self.client_rates.for_each(|client, topic, pair| {
             if let Some(name) = activity_reports::source_connector(&client.client_id).filter(|_| pair.rates[0] > 0.0) {
@@ -139,6 +145,7 @@ impl RecentActivity {
     /// users.
     fn sample_clients(&self, interval: &rates::Interval, cluster: &MetadataCache) {
         let now_ms = interval.end_ms;
+        // `current` locks the record of who has used each topic, and first updates it to the present metadata image.
         let mut tracker = self.topic_users.current(cluster, now_ms);
         let mut user_bytes = self.user_bytes.lock();
         user_bytes.expire(now_ms);
@@ -182,7 +189,7 @@ impl RecentActivity {
 
     /// The uses of a topic until the last sample.
     pub fn sampled_uses(&self, topic: Uuid, cluster: &MetadataCache) -> Option<TopicUse> {
-        // The filter accepts all users.
+        // The closure selects the users to list, here all of them.
         self.topic_users.current(cluster, self.clock.now_ms()).topic(topic, &|_| true)
     }
 

@@ -1,4 +1,5 @@
-//! The clients that have lately authenticated with the old password of a rotation.
+//! The clients that have lately authenticated with the old password of a rotation. A rotation sets a new SCRAM
+//! password, and keeps the old one valid for a while.
 //!
 //! The list of connections misses a client that connects only briefly, such as a scheduled job.
 
@@ -39,7 +40,8 @@ struct Login {
 pub struct OldPasswordLogins(Mutex<BTreeMap<ClientName, Login>>);
 
 impl OldPasswordLogins {
-    /// Records an authentication with SCRAM. `client` is called only during a rotation.
+    /// Records an authentication with SCRAM. `client` describes the connection, and returns `None` if that has not
+    /// authenticated. It is not called while no old password is involved, which is the usual case.
     pub fn record(&self, password: VerifiedPassword, now: Duration, client: impl FnOnce() -> Option<Client>) {
         let mut logins = self.0.lock();
         if !password.is_old && logins.is_empty() {
@@ -53,10 +55,10 @@ impl OldPasswordLogins {
         }
     }
 
-    /// Forgets the earlier authentications, and returns the recent ones with the ids of their passwords.
+    /// Forgets the expired authentications, and returns the others with the ids of their passwords.
     pub fn recent(&self, now: Duration) -> Vec<(u64, ClientName)> {
         let mut logins = self.0.lock();
-        // `lingers` is the time for which one event keeps the condition raised.
+        // `lingers` is how long the health condition that reports these clients stays raised after one event.
         logins.retain(|_, login| now.saturating_sub(login.at) < OLD_PASSWORD_IN_USE.lingers);
         logins.iter().map(|(name, login)| (login.password_id, name.clone())).collect()
     }

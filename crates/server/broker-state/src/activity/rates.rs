@@ -32,7 +32,7 @@ pub struct Rates {
 #[derive(Debug)]
 struct State {
     samples: VecDeque<Sample>,
-    /// What has left `samples`, and the number of samples in each mean.
+    /// The means of what has left `samples`, each with the number of samples in it.
     means: VecDeque<(Sample, i64)>,
     /// The counters at the last two samples. Before there are two, the counters at the start.
     last: Arc<Reading>,
@@ -59,6 +59,7 @@ impl State {
         mean.produce_p99_micros = mean.produce_p99_micros.max(sample.produce_p99_micros);
         mean.fetch_p50_micros = mean.fetch_p50_micros.max(sample.fetch_p50_micros);
         mean.fetch_p99_micros = mean.fetch_p99_micros.max(sample.fetch_p99_micros);
+        // The size on disk is no rate, so the latest value stands for the five minutes.
         mean.log_bytes = sample.log_bytes;
     }
 }
@@ -68,9 +69,9 @@ pub(super) struct Interval {
     pub(super) start_ms: TimestampMs,
     pub(super) end_ms: TimestampMs,
     pub(super) seconds: f32,
-    /// The rates of the topics that had traffic.
+    /// The bytes in, bytes out and records in per second of each topic that had traffic.
     pub(super) topics: Vec<(Uuid, Values)>,
-    /// Whether the interval before it had no traffic either.
+    /// Whether neither this interval nor the one before it had traffic.
     pub(super) stays_idle: bool,
 }
 
@@ -110,6 +111,8 @@ impl Rates {
     }
 
     /// Takes a sample if a new interval has begun. Intervals follow the wall clock, so all brokers share them.
+    /// A sample has the whole broker's rates between two readings of the counters, and is stored here. The result has
+    /// each topic's rates for the same time.
     pub(super) fn sample_if_due(&self, partitions: &Partitions, requests: &Requests) -> Option<Interval> {
         let last = self.state.lock().last.clone();
         if self.clock.now_ms() / SAMPLE_INTERVAL_MS == last.at_ms / SAMPLE_INTERVAL_MS {
@@ -129,7 +132,8 @@ impl Rates {
         let before_last = std::mem::replace(&mut state.before_last, last.clone());
         state.last = reading.clone();
         drop(state);
-        // The counters have not changed in the last two intervals.
+        // The counters have not changed in the last two intervals. The caller has then recorded the drop to zero
+        // already, and can skip this interval.
         let stays_idle = reading.topics == last.topics && last.topics == before_last.topics;
         Some(reading.interval_since(&last, stays_idle))
     }
@@ -157,6 +161,7 @@ impl Rates {
     }
 
     fn read(&self, partitions: &Partitions, requests: &Requests) -> Reading {
+        // `topics` returns them in the order of their ids, which the binary search in `of_topic` needs.
         let topics = partitions.topics().into_iter().map(|topic| (topic.id(), Traffic::of(topic.counts())));
         let mut topics: Vec<(Uuid, Traffic)> = topics.filter(|(_, traffic)| *traffic != Traffic::default()).collect();
         topics.shrink_to_fit();

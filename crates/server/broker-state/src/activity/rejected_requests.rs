@@ -27,6 +27,8 @@ struct Entry {
 pub struct RejectedRequests(Mutex<VecDeque<Entry>>);
 
 impl RejectedRequests {
+    /// Records a rejection. `client` is a principal with a client id and a host, and `request.count` is the number of
+    /// new rejections. A repetition replaces the earlier entry's details, and only their counts add up.
     pub fn add(&self, client: ClientName, mut request: RejectedRequest, now: Duration) {
         let mut entries = self.0.lock();
         let is_same = |entry: &Entry| {
@@ -40,10 +42,10 @@ impl RejectedRequests {
         entries.push_front(Entry { client, request, at: now });
     }
 
-    /// Forgets the earlier rejections, and returns the recent ones of each client, newest first.
+    /// Forgets the expired rejections, and returns the others of each client, newest first.
     pub fn recent(&self, now: Duration) -> BTreeMap<ClientName, Vec<RejectedRequest>> {
         let mut entries = self.0.lock();
-        // `lingers` is the time for which one event keeps the condition raised.
+        // `lingers` is how long the health condition that reports these clients stays raised after one event.
         entries.retain(|entry| now.saturating_sub(entry.at) < INCOMPATIBLE_CLIENT.lingers);
 
         let mut by_client: BTreeMap<ClientName, Vec<RejectedRequest>> = BTreeMap::new();

@@ -33,7 +33,7 @@ impl RemovedVersions {
         }
     }
 
-    /// Forgets the earlier uses, and returns the recent ones.
+    /// Forgets the uses that are older than `KEPT_FOR`, and returns the others.
     pub fn recent(&self, now: Duration) -> Vec<VersionUse> {
         let mut uses = self.0.lock();
         uses.retain(|_, at| now.saturating_sub(*at) < KEPT_FOR);

@@ -1,7 +1,7 @@
 //! This broker's usage *tracker*: the record of which clients have used each topic, and when. It is stored in the file
 //! `vltava-usage` in the metadata log's directory.
 //!
-//! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
+//! The file is fsynced only at a shutdown, and an error only delays a save: no request waits for one.
 //!
 //! A *mirror* copies topics from another cluster. Such a topic is read-only for clients until its mirroring stops.
 
@@ -82,15 +82,16 @@ impl Followed {
 }
 
 impl TopicUsers {
-    /// Reads the file. Without one, the tracker starts now.
+    /// Loads the tracker from its file. A tracker knows since when it has every use, because only then does a missing
+    /// use show that a topic was unused. `load` sets that time to `now_ms` if the content is empty or corrupt.
     pub fn open(node: NodeId, directory: &LogDirectory, now_ms: TimestampMs) -> TopicUsers {
         let disk = directory.disk().clone();
         let path = directory.path().join(FILE);
         let tracker = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
             Ok(content) => UsageTracker::load(&content, now_ms),
             Err(_) => {
-                // A stale file lacks uses, and without any file the tracker is empty. So it is complete only from now
-                // on.
+                // A failed save has renamed the file, or there is none. The uses in a stale file are kept, but it lacks
+                // later ones. So the tracker counts as complete only from now on.
                 let stale = disk.read_bounded(&path.with_file_name(STALE_FILE), MAX_FILE_BYTES).unwrap_or_default();
                 let mut tracker = UsageTracker::load(&stale, now_ms);
                 tracker.claim_only_since(now_ms);
@@ -108,7 +109,7 @@ impl TopicUsers {
         }
     }
 
-    /// Stores that this process keeps the tracker. Waits for the disk.
+    /// Writes this process's incarnation id to the file. Waits for the disk.
     pub fn begin_run(&self, incarnation: Uuid) {
         // The next process checks for this id, to find out whether its predecessor has kept the tracker.
         let is_durable = false;
@@ -127,12 +128,14 @@ impl TopicUsers {
         cluster: &MetadataCache,
         now_ms: TimestampMs,
     ) {
-        // With a predecessor, the tracker takes the image's topics first. They are then known to be older than a new
-        // tracker.
+        // With a predecessor, the tracker takes the image's topics first. They then do not count as created after the
+        // start of a new tracker.
         let mut tracker = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.tracker.lock() };
         if !was_clean {
+            // The predecessor did not save its last uses, which can have been of any topic.
             tracker.note_crash(now_ms);
         }
+        // Unless the predecessor has kept this tracker, the tracker is complete only from now on.
         tracker.check_predecessor(incarnation, now_ms);
     }
 
@@ -167,6 +170,7 @@ impl TopicUsers {
             followed.advance(&image, &mut tracker, now_ms);
         }
         followed.note_mirrored_writes(&mut tracker, now_ms);
+        // The tracker also records when each other broker was active, including brokers that are removed later.
         for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
             tracker.note_broker(broker.id, broker.epoch, now_ms);
         }
@@ -195,7 +199,8 @@ impl TopicUsers {
         });
     }
 
-    /// Writes the exact times, before the node stops. The next start trusts the file, also after a power failure.
+    /// Replaces the file before the node stops, with the exact times that ordinary saves keep only roughly. The next
+    /// start trusts the file, also after a power failure.
     pub fn close(&self) {
         let is_durable = true;
         self.write(is_durable, |tracker| Some(tracker.save_all()));

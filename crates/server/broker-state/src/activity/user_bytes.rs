@@ -25,6 +25,7 @@ impl UserBytes {
         }
     }
 
+    /// Adds bytes to a user's totals. While `MAX_USERS` users have an entry, those of any further user go to `others`.
     pub(super) fn add(&mut self, principal: &Str, [produced, fetched]: [u64; 2], now_ms: TimestampMs) {
         let has_place = self.by_principal.len() < MAX_USERS || self.by_principal.contains_key(principal);
         let sums = if has_place {

@@ -1,8 +1,8 @@
 //! `Bearer`: which tokens of identity providers a listener accepts, from the keys `sasl.oauthbearer.*`.
 //!
 //! By default, Kafka accepts unsigned tokens, and any issuer and audience. Vltava requires signed tokens, and does not
-//! start without an issuer and an audience, unless the audience check is turned off explicitly. It accepts unsigned
-//! tokens only if the configuration names Kafka's class for them.
+//! start without an issuer and an audience, unless that check is turned off explicitly. It accepts unsigned tokens only
+//! if the configuration names Kafka's class for them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -69,6 +69,7 @@ impl Bearer {
             return Ok(Bearer::Unsecured(rules));
         }
 
+        // Strimzi's OAuth library has its settings in the login module's options, and not in `sasl.oauthbearer.*`.
         if handler == strimzi::VALIDATOR {
             let invalid = |error: String| format!("OAUTHBEARER on listener {listener}, in sasl.jaas.config: {error}");
             let rules = StrimziRules::of(strimzi::Options(options)).map_err(invalid)?;
@@ -121,11 +122,12 @@ impl Bearer {
         let location = Location::parse(&url)
             .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         if let Location::File(path) = &location {
-            // The keys are discarded here. Reading them makes a broken file fail the start.
+            // Reading the file here makes a broken one fail the start. The result is discarded, because `Keys`, below,
+            // starts empty and is loaded by its refresh task.
             keys_in_file(disk, path)
                 .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         }
-        // An open location is one whose content crosses the network unencrypted.
+        // `is_open` is true for plain HTTP, except on the loopback interface.
         if location.is_open() {
             tracing::warn!(listener, from = %location, "the JWKS keys are fetched without TLS, so an attacker on the network path can replace them; use https");
         }
@@ -135,6 +137,8 @@ impl Bearer {
             backoff: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")),
             backoff_max: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")),
         };
+        // The login module's options supply the trust store and the proxy for the endpoint. `EndpointTimes` are the
+        // timeouts for connecting and reading.
         let from = Source::new(&location, options, disk, EndpointTimes::default())
             .map_err(|error| format!("OAUTHBEARER on listener {listener}: invalid login module options: {error}"))?;
         Ok(Bearer::Signed(rules, Arc::new(Keys::new(from, times))))
@@ -155,7 +159,7 @@ impl Bearer {
     /// If this message has a token whose signing key is unknown, waits until the keys have been refreshed once.
     pub(super) async fn prepare_for(&self, message: &[u8]) {
         let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return };
-        // `now` returns the keys that were loaded last.
+        // `now` returns the keys that were loaded last. `hear_of_unknown` requests a refresh, and has a timeout.
         if token_of(message).is_some_and(|token| keys.now().may_lack_key_of(token)) {
             keys.hear_of_unknown().await;
         }

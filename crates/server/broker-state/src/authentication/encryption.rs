@@ -17,8 +17,10 @@ use types::TimestampMs;
 #[derive(Debug)]
 pub struct Encryption {
     listener: String,
+    /// Whether the listener also uses SASL. This only decides which `ssl.client.auth` applies.
     with_sasl: bool,
     disk: Disk,
+    /// The active TLS configuration, which the listener reads for each new connection.
     shared: tls::Shared,
     loaded: Mutex<Loaded>,
 }
@@ -42,6 +44,7 @@ impl std::fmt::Debug for Loaded {
 
 /// When certificates expire, in seconds since 1970.
 struct Ends {
+    /// That of the node's own certificate.
     own: Option<i64>,
     /// That of the certificate or of its CA, whichever comes first.
     first: Option<Expiry>,
@@ -115,8 +118,8 @@ impl Encryption {
         Some(Ending { issuer: expiry.issuer.clone(), end, certificate: expiry.subject() })
     }
 
-    /// Whether the listener presents the certificate from this file or key, and that expires at this time.
-    /// `end` is in seconds since 1970.
+    /// Whether the listener presents the certificate from this file or config key, and `end` is when that certificate
+    /// or its CA expires, whichever is first. `end` is in seconds since 1970.
     pub fn presents(&self, location: &str, end: i64) -> bool {
         self.loaded.lock().ends.first.as_ref().is_some_and(|own| own.location == location && own.end == end)
     }
@@ -151,8 +154,8 @@ impl Encryption {
         self.renew(&mut loaded);
     }
 
-    /// Activates the latest settings if their files can be read. Returns true if that has replaced the TLS
-    /// configuration.
+    /// Reads the key store and the trust store of the latest settings, and replaces the TLS configuration if their
+    /// content or the settings have changed. Returns true if it did. After a failure, the next call tries again.
     fn renew(&self, loaded: &mut Loaded) -> bool {
         let listener = self.listener.as_str();
         let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
@@ -184,8 +187,8 @@ impl Encryption {
     }
 }
 
-/// Makes the process enforce the revocation lists, if there are any. A listener without TLS does so too, because the
-/// node's clients and services may use TLS.
+/// Makes the process enforce the certificate revocation lists; `None` if none are configured. This also applies to a
+/// listener without TLS, because the node's clients and services may use TLS.
 pub(super) fn revocation_file(
     settings: &Settings,
     listener: &str,
@@ -193,7 +196,7 @@ pub(super) fn revocation_file(
 ) -> Result<Option<RevocationFile>, String> {
     let source = Source { settings, listener, with_sasl: false };
     let Some(location) = source.text(tls::CRL_LOCATION) else { return Ok(None) };
-    // The listener may have no trust store, and then the list of trusted CAs is empty.
+    // The trusted CAs verify the signatures of the lists. A listener without a usable trust store contributes none.
     let trusted = source.files(disk).and_then(|files| source.roots(&files)).unwrap_or_default();
     RevocationFile::open(&http_client::OsFiles, &location, trusted).map(Some)
 }
@@ -222,7 +225,7 @@ struct Source<'a> {
 
 impl Source<'_> {
     fn value(&self, key: &str) -> Value {
-        // `None` stands for the SASL mechanism, for which TLS keys have no prefix.
+        // `None` stands for no SASL mechanism: a TLS key has at most the listener's prefix.
         self.settings.listener_value(self.listener, None, key)
     }
 

@@ -56,6 +56,7 @@ fn source(settings: &Settings, listener: &str, module: Option<&LoginModule>) -> 
         )
     })?;
     let login = Login::of(module).map_err(|error| format!("{key}: {error}"))?;
+    // `None` stands for no SASL mechanism: the key has at most the listener's prefix.
     Ok((login, settings.listener_value(listener, None, RULES_KEY).items().to_vec()))
 }
 
@@ -78,12 +79,14 @@ pub(super) enum GssapiExchange {
 }
 
 impl GssapiExchange {
-    /// Returns the exchange's next step, or `None` if the token has overtaken the verification of the first one.
+    /// Handles a token from the client, and returns the exchange's next step: a challenge, the authenticated user, or a
+    /// rejection. Returns `None` if the first token has not been verified yet. A rejected first token resets the state
+    /// to `Unverified`.
     pub(super) fn respond(&mut self, token: &[u8]) -> Option<Result<ServerStep, Rejection>> {
         let (exchange, step) = match std::mem::take(self) {
             GssapiExchange::Unverified => return None,
             GssapiExchange::Verified(Err(rejection)) => return Some(Err(rejection)),
-            // This is the first token, which the verification has already processed.
+            // `token` is the first one. The verification has already processed it and made the response.
             GssapiExchange::Verified(Ok((exchange, response))) => (exchange, Ok(ServerStep::Challenge(response))),
             GssapiExchange::Negotiating(mut exchange) => {
                 let step = exchange.respond(token);

@@ -38,10 +38,11 @@ pub struct ListenerSecurity {
     gssapi: Option<Gssapi>,
     /// Present if the listener uses TLS.
     encryption: Option<Encryption>,
-    /// The process enforces these revocation lists for as long as the listener exists.
+    /// The process enforces these revocation lists for as long as the listener exists. A listener without TLS has them
+    /// too, because the node's clients and services may use TLS.
     _revocations: Option<tls::RevocationFile>,
     mapping: MappingRules,
-    /// The secret from which the decoy salts of unknown users are derived.
+    /// The secret from which SCRAM derives a salt for an unknown user, so that it looks like an existing one.
     decoy_secret: [u8; 16],
     /// Present if the node has an identity.
     reserved_names: Option<ReservedNames>,
@@ -60,10 +61,13 @@ impl ListenerSecurity {
         &self.listener
     }
 
-    /// Reads the security settings of a listener. The error names the invalid key.
+    /// Reads the security settings of a listener, and the files that they name from `disk`. The error names the invalid
+    /// key.
     pub fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<ListenerSecurity, String> {
         let protocol = listener.security_protocol;
         check_principal_builder(settings, &listener.name)?;
+        // TLS needs to know about SASL, because `ssl.client.auth` then applies only with the listener's prefix
+        // (KIP-684).
         let encryption = if protocol.has_tls() {
             Some(Encryption::load(settings, &listener.name, protocol.has_sasl(), disk)?)
         } else {
@@ -75,6 +79,7 @@ impl ListenerSecurity {
         let mapping = MappingRules::parse(rules.text().unwrap_or_default())
             .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
 
+        // The SASL fields start empty. `enable_mechanisms` fills in those of the enabled mechanisms.
         let mut security = ListenerSecurity {
             listener: listener.name.clone(),
             protocol,
@@ -109,6 +114,7 @@ impl ListenerSecurity {
             let lifetime = settings.listener_value(listener, Some(name), "connections.max.reauth.ms").int();
             // As in Kafka, 0 means that a session never needs a re-authentication.
             let lifetime = u64::try_from(lifetime).ok().filter(|&ms| ms > 0).map(Duration::from_millis);
+            // These two calls also validate the settings, so they run for mechanisms that do not use their results too.
             let module = login_module(settings, listener, mechanism)?;
             let handler = callback_handler(settings, listener, mechanism)?;
 
@@ -130,8 +136,8 @@ impl ListenerSecurity {
     /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Authenticated connections
     /// stay authenticated. Blocks on disk I/O.
     pub fn take_up(&self, settings: &Arc<Settings>) {
-        // This precedes the reload of TLS, so that no connection from a new trust store is taken for one from the
-        // cluster's CA.
+        // This precedes the reload of TLS. Otherwise a certificate that only the new trust store accepts could be taken
+        // for one from the cluster's CA.
         if let Some(reserved_names) = &self.reserved_names {
             reserved_names.take_up(settings);
         }
@@ -245,7 +251,8 @@ impl ListenerSecurity {
         self.bearer.as_ref().ok_or(TokenError::Algorithm)?.judge(token, now_ms)
     }
 
-    /// Waits until everything that is needed to respond to this SASL message is available.
+    /// If this SASL message has an OAUTHBEARER token with an unknown signing key, waits for one refresh of the identity
+    /// provider's keys.
     pub async fn prepare_for(&self, message: &[u8]) {
         if let Some(bearer) = &self.bearer {
             bearer.prepare_for(message).await;
@@ -253,7 +260,7 @@ impl ListenerSecurity {
     }
 }
 
-/// 192 bits from the operating system, as letters and digits.
+/// 192 bits from the operating system, as hexadecimal digits.
 fn nonce() -> String {
     data_encoding::HEXLOWER.encode(&runtime::random_bytes::<24>())
 }
@@ -298,7 +305,7 @@ fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String
 }
 
 /// The configured callback handler class of a mechanism. As in Kafka, the key must have the listener and mechanism
-/// prefix. A custom class would admit other clients than Vltava does.
+/// prefix. A custom class is an error, because it would admit other clients than Vltava does.
 fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mechanism) -> Result<&'a str, String> {
     let listener = listener.to_lowercase();
     let name = mechanism.name().to_lowercase();
@@ -326,6 +333,7 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
 fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), String> {
     const KEY: &str = "principal.builder.class";
     let default_class = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
+    // Strimzi's builder is accepted, because it gives the same names as Kafka's default.
     match settings.listener_value(listener, None, KEY).text() {
         Some(class) if !["", security::strimzi::PRINCIPAL_BUILDER].contains(&class) && Some(class) != default_class => {
             Err(format!(

@@ -28,7 +28,7 @@ pub struct Authentication {
     phase: Mutex<Phase>,
     /// Whether the phase is `Open`, so that each request can check that without the lock.
     open: AtomicBool,
-    /// Does the client send tokens without headers (after SaslHandshake 0)?
+    /// Whether the client sends its tokens without a request header, as it does after SaslHandshake version 0.
     bare: AtomicBool,
     /// Whether the client has authenticated with a delegation token.
     by_token: AtomicBool,
@@ -219,7 +219,7 @@ impl Authentication {
         !self.is_open() && self.bare.load(Ordering::Acquire)
     }
 
-    /// Has the session ended? Then only a handshake may follow.
+    /// Whether the session has expired. Then only a handshake may follow.
     #[inline]
     pub fn has_expired(&self, now: Duration) -> bool {
         let expires_us = self.expires_us.load(Ordering::Acquire);
@@ -250,7 +250,7 @@ impl Authentication {
             return Handshake::Unsupported;
         };
 
-        // As in Kafka, a change of mechanism does not fail the handshake, but the first token.
+        // As in Kafka, the handshake succeeds even if it changes the mechanism. The first token is then rejected.
         let other_mechanism = earlier.filter(|earlier| *earlier != mechanism);
         let server = security.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
         let exchange = Exchange { server, mechanism, other_mechanism };
@@ -270,8 +270,9 @@ impl Authentication {
         }
     }
 
-    /// Handles a token from the client. `passwords` looks up the SCRAM credentials of a user or a delegation token,
-    /// `owner` looks up the owner of a delegation token, and `judge` validates an identity provider's token.
+    /// Handles a SASL token, which is the client's next message in the exchange. `passwords` looks up the SCRAM
+    /// credentials of a user or a delegation token, `owner` looks up the owner of a delegation token by its id, and
+    /// `judge` validates the bearer token of OAUTHBEARER. For GSSAPI, call `verify_ticket` with the token first.
     pub fn hear(
         &self,
         security: &ListenerSecurity,
@@ -306,6 +307,7 @@ impl Authentication {
                 let step = exchange.respond(token);
                 return self.conclude_gssapi(&mut phase, step, security, now);
             }
+            // A re-authentication has requested another mechanism than `earlier`, which the connection has used before.
             (Some(earlier), _) => {
                 let told = format!(
                     "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
@@ -316,11 +318,13 @@ impl Authentication {
 
         match step {
             Ok(Step::Challenge(challenge)) => Heard::Challenge(challenge),
+            // OAUTHBEARER sends its error as a token, and fails only after the client's acknowledgement (RFC 7628).
             Ok(Step::Refuse { answer, reason }) => {
                 let token = answer.clone().into_bytes();
                 self.enter(&mut phase, Phase::Refused { told: answer });
                 Heard::RefusedByMechanism { token, reason: format!("{mechanism}: {reason}") }
             }
+            // This `token` is the server's last one, and `valid_for` is the remaining lifetime of the credential.
             Ok(Step::Done { token, user, by_token: false, valid_for }) => {
                 self.by_token.store(false, Ordering::Release);
                 let login = Login { principal: Principal::user(&user), mechanism, valid_for };
@@ -378,6 +382,8 @@ impl Authentication {
                 let remedy =
                     if details.contains(".rcache") { "; set KRB5RCACHEDIR to a writable directory" } else { "" };
                 let reason = format!("{mechanism}: {cause} ({details}){remedy}");
+                // As in Kafka, such a failure closes the connection without an error, so that the client retries with a
+                // new token.
                 if is_retriable {
                     self.enter(phase, Phase::Failed);
                     return Heard::Retry { reason };

@@ -54,7 +54,8 @@ impl ReservedNames {
             verifier: Mutex::new(None),
             trusts_other_cas: AtomicBool::new(false),
         };
-        // Only a TLS listener without SASL takes its principals from certificates.
+        // Only a TLS listener without SASL takes its principals from certificates. Any other listener gets no verifier,
+        // so `is_from_own_ca` is false for all of its clients.
         if listener.security_protocol.has_tls() && !listener.security_protocol.has_sasl() {
             *names.verifier.lock() = Some(names.read_ca()?);
             names.take_up(settings);
@@ -64,6 +65,7 @@ impl ReservedNames {
 
     /// Notes the listener's trust store. It must be called before the listener uses these settings.
     pub(super) fn take_up(&self, settings: &Settings) {
+        // `None` stands for no SASL mechanism: the keys have at most the listener's prefix.
         let location = settings.listener_value(&self.listener, None, "ssl.truststore.location");
         let inline = settings.listener_value(&self.listener, None, "ssl.truststore.certificates");
         let is_own_ca = location.text().is_some_and(|path| Path::new(path) == self.ca_path.as_path());

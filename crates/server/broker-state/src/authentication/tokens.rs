@@ -26,7 +26,9 @@ pub struct Tokens {
 /// The cached values. The number of tokens bounds their size.
 #[derive(Default)]
 struct Known {
+    /// The id of each token, by its HMAC.
     ids: HashMap<Vec<u8>, Str>,
+    /// By the token's id, and then by the code of the SCRAM mechanism.
     credentials: HashMap<Str, HashMap<i8, ScramCredential>>,
 }
 

@@ -28,6 +28,7 @@ pub struct Audit(Mutex<Option<Box<Notes>>>);
 #[derive(Debug, Default)]
 struct Notes {
     lines: BTreeMap<Key, Line>,
+    /// The number of checks that got no line because of `MAX_LINES`.
     left_out: usize,
 }
 
@@ -86,6 +87,7 @@ impl Drop for Audit {
 }
 
 impl Notes {
+    /// Logs each line at the level that `is_logged` has tested for it.
     fn write(&self) {
         let Notes { lines, left_out } = self;
         for ((asked, ..), line) in lines {
@@ -104,6 +106,7 @@ impl Notes {
     fn add<'d>(&mut self, question: &Question<'_>, asked: Asked, decision: impl FnOnce() -> Decision<'d>) {
         let key = (asked, question.operation, question.resource.kind, question.resource.name.into());
         if let Some(line) = self.lines.get_mut(&key) {
+            // `question.times` is how often the request names the resource.
             line.times += question.times;
         } else if self.lines.len() < MAX_LINES {
             self.lines.insert(key, Line::of(question, &decision()));

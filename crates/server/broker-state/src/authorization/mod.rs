@@ -1,7 +1,7 @@
 //! Authorization on this node: the active authorizer, which follows the metadata log.
 //!
 //! A decision takes a look-up in an index (`security::AclIndex`), which gets each change before its image is published.
-//! Until then, a connection caches its permissions (`security::DecisionCache`).
+//! Between two changes, a connection caches its permissions (`security::DecisionCache`).
 
 mod audit;
 pub mod groups;
@@ -31,8 +31,10 @@ pub struct Authorization {
     version: Arc<AtomicU64>,
     /// `allow.everyone.if.no.acl.found`. It applies only once the ACLs are loaded.
     allow_without_acl: bool,
-    /// `vltava.acl.groups.claim`.
+    /// `vltava.acl.groups.claim`: the claim of an OAuth token that lists the principal's groups, for ACLs on
+    /// `Group:NAME`.
     pub groups_claim: Option<GroupsClaim>,
+    /// Whether the tokens that this node has accepted had that claim.
     pub claim_usage: Arc<groups::ClaimUsage>,
 }
 
@@ -86,12 +88,12 @@ impl Authorization {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Is there an authorizer?
+    /// Whether an authorizer is configured.
     pub fn is_enforced(&self) -> bool {
         matches!(**self.now(), Authorizer::Standard(_))
     }
 
-    /// Whether any ACL denies a group something.
+    /// Whether any ACL denies something to a group of principals (`Group:NAME`), as opposed to a consumer group.
     pub fn has_group_denials(&self) -> bool {
         matches!(&**self.now(), Authorizer::Standard(standard) if standard.acls.has_group_denials())
     }
@@ -102,10 +104,12 @@ impl Authorization {
         standard.acls.denied_group_of(principal)
     }
 
-    /// Applies the changes of ACLs. `before` is the image of the previous call.
+    /// Applies the changes of ACLs from `before`, the image of the previous call, to `image`. `changes.acls` has the
+    /// ids of the ACLs that were added or removed. It does nothing if no authorizer is configured.
     pub fn follow(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
         let Authorizer::Standard(standard) = &**self.now() else { return };
-        // The first image also activates `allow.everyone.if.no.acl.found`, even if it has no ACL.
+        // `allow.everyone.if.no.acl.found` starts as false, because it would allow everything before the ACLs are
+        // loaded. The first image activates it, even if it has no ACL.
         if changes.acls.is_empty() && standard.allow_without_acl == self.allow_without_acl {
             return;
         }
@@ -123,15 +127,18 @@ impl Authorization {
             tracing::info!(entries = acls.len(), "ACLs changed");
         }
 
-        // A new epoch invalidates the permissions that connections have cached.
+        // A new epoch invalidates the permissions that connections have in their `DecisionCache`.
         let epoch = standard.epoch + 1;
         let allow_without_acl = self.allow_without_acl;
         let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };
         self.current.store(Arc::new(Authorizer::Standard(updated)));
+        // A new version empties each connection's `ConnectionCache`, a second cache whose content depends on ACLs,
+        // topics and quotas.
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// May `principal` do this? `cache` is that of the principal's connection, `audit` that of the request.
+    /// Whether the ACLs allow this operation. `cache` is that of the principal's connection, and `audit` is that of the
+    /// request.
     #[inline]
     pub fn allows(
         &self,
@@ -151,6 +158,8 @@ impl Authorization {
             Some(mut cache) => authorizer.allows_cached(&mut cache, principal, host, operation, resource),
             None => authorizer.allows(principal, host, operation, resource),
         };
+        // This records the check for the authorizer's log. `decide` finds the deciding rule, only if the check is
+        // logged.
         audit.note(question, asked, allowed, || authorizer.decide(principal, host, operation, resource));
         allowed
     }

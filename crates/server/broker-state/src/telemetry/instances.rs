@@ -1,4 +1,5 @@
-//! The client instances that a broker knows: when each may send its next request, and its latest report.
+//! The client instances that a broker knows (KIP-714): when each may send its next request, and its report, which has
+//! the metrics that it has pushed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) struct Instance {
     expires: Duration,
     /// Clients send their first push at a random time within the interval.
     may_push_early: bool,
+    /// The last push was rejected for its subscription id or codec, so the client requests its subscription again.
     pub(super) may_subscribe_early: bool,
     is_terminated: bool,
     report: Option<Arc<Report>>,
@@ -96,6 +98,7 @@ impl Instances {
 
     /// Calls `change` with the sender's instance and the bytes that its report may take.
     /// It creates the instance if necessary, and keeps it afterwards only if the limits allow that.
+    /// `requested` is the client's current subscription.
     pub(super) fn update<T>(
         &mut self,
         sender: &Sender,
@@ -103,6 +106,7 @@ impl Instances {
         now: Duration,
         change: impl FnOnce(&mut Instance, usize) -> T,
     ) -> T {
+        // `label_value` shortens the text and escapes its control characters.
         let key = (sender.instance_id, label_value(&sender.principal));
         let known = self.all.remove(&key);
         self.bytes -= known.as_ref().map_or(0, Instance::bytes);
@@ -117,8 +121,10 @@ impl Instances {
         }
 
         let free_bytes = self.max_bytes.saturating_sub(self.bytes + INSTANCE_BYTES);
+        // At the limit on instances, no memory is offered, so `Instance::store` rejects a report with metrics.
         let result = change(&mut instance, if self.all.len() < MAX_INSTANCES { free_bytes } else { 0 });
-        // Requests that store no metrics can fill only half of each limit.
+        // An instance without a report is kept only while half of each limit is free, which leaves the rest to those
+        // with metrics. One that is not kept counts as new at its next request.
         if instance.report.is_some() || (self.all.len() < MAX_INSTANCES / 2 && self.bytes < self.max_bytes / 2) {
             self.bytes += instance.bytes();
             self.all.insert(key, instance);

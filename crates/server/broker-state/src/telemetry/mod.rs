@@ -77,6 +77,8 @@ impl Telemetry {
         now: Duration,
     ) -> Result<GetTelemetrySubscriptionsResponse, ErrorCode> {
         let requested = self.subscriptions(image).requested_from(sender);
+        // `update` creates the instance if it is new. A request before the end of the push interval fails with
+        // THROTTLING_QUOTA_EXCEEDED.
         self.instances
             .lock()
             .update(sender, &requested, now, |instance, _| instance.admit_subscription(requested.interval, now))?;
@@ -104,15 +106,16 @@ impl Telemetry {
         let requested = self.subscriptions(image).requested_from(sender);
         let result = self.try_push(&requested, sender, request, now, now_ms);
         if result == Err(ErrorCode::TelemetryTooLarge) {
-            // The rejection raises a condition that names the limit. It concerns no group or topic, so its subject is
-            // empty.
+            // The rejection raises a condition that names the limit and the size of the push. It concerns no group or
+            // topic, so its subject is empty.
             self.rejections.note_for(&limits::TELEMETRY_SIZE, "", request.metrics.len());
         }
         self.rejected_pushes.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
         result.err().unwrap_or(ErrorCode::None)
     }
 
-    /// Admits a push, decodes the requested metrics, and stores them as the instance's report.
+    /// Admits a push, decodes the requested metrics, and stores them as the instance's report. `requested` is the union
+    /// of the subscriptions that match the client. `now_ms` is the wall-clock time that the report shows.
     fn try_push(
         &self,
         requested: &Requested,
@@ -126,6 +129,8 @@ impl Telemetry {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // `update` calls the closure with the client's instance, which it creates if it is new. Admission comes before
+        // the size check, as in Kafka.
         let codec = self
             .instances
             .lock()
@@ -136,6 +141,8 @@ impl Telemetry {
 
         // The payload is decoded between two updates, so that the lock on the instances is not held meanwhile.
         let mut report = Report::new(sender, now_ms, self.max_report_bytes);
+        // `prefixes` are those of the subscribed metrics' names. `otlp::read` decompresses the payload, which is in
+        // OpenTelemetry's format, and calls the closure for each data point.
         if !request.metrics.is_empty() && !requested.prefixes.is_empty() {
             otlp::read(codec, &request.metrics, self.max_push_bytes, &mut |point| {
                 if requested.includes(point.name) {
@@ -143,8 +150,10 @@ impl Telemetry {
                 }
             })?;
         }
+        // The report has dropped the data points that exceeded one of its limits or repeated a series.
         self.dropped_points.fetch_add(report.dropped, Ordering::Relaxed);
 
+        // `store` fails only if the report exceeds the free memory. `note` then has the operator warned of that limit.
         let stored = self
             .instances
             .lock()
@@ -165,7 +174,7 @@ impl Telemetry {
         self.instances.lock().reports()
     }
 
-    /// What counts against `vltava.telemetry.memory.bytes`.
+    /// The bytes of the instances and their reports, which count against `vltava.telemetry.memory.bytes`.
     pub fn bytes(&self) -> usize {
         self.instances.lock().usage().1
     }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use batch::{BatchError, Codec, DecompressionLimit};
 use types::ErrorCode;
 
-/// The attributes of a data point and its resource. One more is read, so that the caller can detect the excess.
+/// The limit on the attributes of a data point and its resource. One more is read, so that an excess can be detected.
 pub(super) const MAX_ATTRIBUTES: usize = 16;
 
 const MALFORMED: ErrorCode = ErrorCode::InvalidRecord;
@@ -106,7 +106,7 @@ fn read_metric<'a>(
     Ok(())
 }
 
-/// Appends the `KeyValue` messages of a field. Arrays, maps and bytes are omitted.
+/// Appends the `KeyValue` messages of a field. Arrays, maps and bytes get an empty value.
 fn read_attributes<'a>(owner: Message<'a>, field: u64, attributes: &mut Vec<Attribute<'a>>) -> Result<(), ErrorCode> {
     for pair in owner.children(field).take((MAX_ATTRIBUTES + 1).saturating_sub(attributes.len())) {
         let pair = pair?;

@@ -14,9 +14,9 @@ use super::Sender;
 use super::otlp::{MAX_ATTRIBUTES, Point};
 
 const PREFIX: &str = "kafka_client_";
-/// The series of one instance.
+/// The maximum number of series of one instance.
 const MAX_SERIES: usize = 10_000;
-/// The length of a metric name, a label name or a label value.
+/// The maximum length of a metric name, a label name or a label value.
 const MAX_TEXT_BYTES: usize = 256;
 /// The memory of a series or a label, without its text.
 const ENTRY_BYTES: usize = 128;
@@ -90,7 +90,7 @@ impl Report {
         }
     }
 
-    /// Adds the totals of the previous report to the deltas. A client may omit a delta of zero.
+    /// Turns the deltas into totals by adding the previous report's totals. A client may omit a delta of zero.
     pub(super) fn accumulate(&mut self, previous: &Report) {
         for (series, total) in previous.samples.iter().filter(|(_, sample)| sample.is_delta) {
             if let Some(sample) = self.samples.get_mut(series) {
@@ -120,7 +120,8 @@ impl Report {
     }
 }
 
-/// The Prometheus name and labels of a data point; `None` if it has no name or exceeds a limit.
+/// The Prometheus name and labels of a data point, which is one number of an OpenTelemetry metric that a client has
+/// pushed. Its attributes become the labels. `None` if it has no name or exceeds a limit.
 fn series_of(point: &Point<'_>) -> Option<Series> {
     let longest =
         point.attributes.iter().map(|(key, value)| key.len().max(value.len())).fold(point.name.len(), usize::max);
@@ -129,6 +130,7 @@ fn series_of(point: &Point<'_>) -> Option<Series> {
     }
 
     let mut name = format!("{PREFIX}{}", identifier(point.name.trim_start_matches("org.apache.kafka.")));
+    // The suffix is Prometheus' for this kind of number, such as `_total` for a counter.
     if !name.ends_with(point.suffix) {
         name.push_str(point.suffix);
     }
@@ -143,6 +145,7 @@ fn series_of(point: &Point<'_>) -> Option<Series> {
         if is_taken || !key.starts_with(char::is_alphabetic) {
             key.insert_str(0, "exported_");
         }
+        // If two attributes get the same label name, the later one wins.
         labels.insert(key, label_value(value));
     }
 

@@ -14,12 +14,13 @@ use types::{ErrorCode, Str, Uuid};
 
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
 const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
-/// The size of a compiled pattern, and of its cache.
+/// The size limit of a compiled pattern, and of its cache.
 const MAX_PATTERN_BYTES: usize = 64 * 1024;
-/// Subscriptions that take effect, in the order of their names.
+/// The maximum number of subscriptions that take effect. They are taken in the order of their names.
 const MAX_SUBSCRIPTIONS: usize = 1_000;
 const ALL_METRICS: &str = "*";
 
+/// The name, the type and the description of each key.
 const KEYS: [(&str, Kind, &str); 3] = [
     ("metrics", Kind::List, "Prefixes of the metric names that clients push, or * for all."),
     ("interval.ms", Kind::Int, "The time between two pushes of a client, in milliseconds."),
@@ -57,7 +58,9 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Validates the configs of one subscription. Fails with the error code that Kafka's controller returns.
+    /// Validates and parses the configs of one subscription, which selects the metrics that clients push (KIP-714).
+    /// Fails with the error code that Kafka's controller returns: INVALID_CONFIG for a value that cannot be parsed, and
+    /// INVALID_REQUEST otherwise.
     pub fn parse(name: &str, configs: &Configs) -> Result<Subscription, Refusal> {
         let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
         if name.is_empty() {
@@ -85,7 +88,7 @@ impl Subscription {
         Ok(Subscription { prefixes, interval_ms, patterns })
     }
 
-    /// Can values be appended to this key and subtracted from it?
+    /// Whether values can be appended to this key and subtracted from it.
     pub fn is_list(key: &str) -> bool {
         KEYS.iter().any(|(name, kind, ..)| *name == key && *kind == Kind::List)
     }
@@ -107,7 +110,7 @@ impl Subscription {
         resolved.collect()
     }
 
-    /// Does the cluster have any subscription?
+    /// Whether the cluster has any subscription.
     pub fn exists_in(image: &ClusterImage) -> bool {
         resources(image).next().is_some()
     }
@@ -196,6 +199,7 @@ impl Subscriptions {
     }
 
     /// What a client must push: the metrics of all subscriptions that match it, at their shortest interval.
+    /// The interval is never longer than `DEFAULT_INTERVAL_MS`.
     pub(super) fn requested_from(&self, sender: &Sender) -> Requested {
         let id = sender.instance_id.to_string();
         let port = sender.port.to_string();

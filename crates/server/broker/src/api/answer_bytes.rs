@@ -1,6 +1,6 @@
 //! Estimates how much memory a response needs beyond what its request suggests. Some responses list a whole collection,
 //! which is in memory twice: as a struct and encoded. An estimate that is too high only makes the request queue with
-//! other large work, so the two requests that every client sends get a closer estimate.
+//! other large work, so Metadata and OffsetFetch, which all consumers send, get a closer estimate.
 
 use std::any::Any;
 
@@ -14,15 +14,19 @@ use super::cluster::describe_activity;
 /// The approximate memory needed to describe all configs of one topic or group.
 const SETTINGS_BYTES: usize = 32 * 1024;
 
-/// Returns the estimate for a request of this API that has `named` elements.
-/// The elements are the entries of the request's lists, such as topics or partitions. `ELEMENT_BYTES` is the
-/// approximate memory of one, from decoding to the response.
+/// Returns the estimate in bytes for a request of this API that has `named` elements. `request` is the decoded
+/// request, of the type that belongs to `api`. The elements are the entries of its lists, such as topics or partitions.
+/// `ELEMENT_BYTES` is the approximate memory of one, from decoding to the response. A factor of 2 stands for the struct
+/// and its encoded form.
 pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usize) -> usize {
     use Api::*;
+    // The usage is the approximate memory of the committed offsets and of the members in this broker's groups.
     let groups = || node.broker().groups.usage();
     match api {
         Metadata => listed_partitions(&node.cluster.image(), request.downcast_ref()) * ELEMENT_BYTES,
+        // With a null list of topics, these requests cover all partitions.
         DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * ELEMENT_BYTES,
+        // The response to CreateTopics lists each new topic's configs too.
         DescribeConfigs | CreateTopics => named * SETTINGS_BYTES,
         // Only the named offsets are returned, each with at most the maximum metadata.
         OffsetFetch if request.downcast_ref().is_some_and(names_its_partitions) => {
@@ -33,16 +37,17 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
         DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe | ShareGroupDescribe => {
             2 * groups().member_bytes()
         }
-        // A group stores only the number of each partition.
-        // So its description is many times larger than the group, but each named element lists every partition at most
-        // once.
+        // A group stores only the number of each partition, so its description is many times larger than the group. But
+        // each named element lists every partition at most once.
         DescribeShareGroupOffsets => (16 * groups().member_bytes())
             .min(named.saturating_mul(node.cluster.image().partition_count() * ELEMENT_BYTES)),
-        // `remembered` is the memory of the transactions of all coordinators.
+        // `remembered` counts the bytes that the transactional ids take in all of this broker's coordinators.
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
+        // This is Vltava's own API. Its response depends on the query that the request carries.
         DescribeActivity => {
             request.downcast_ref().map_or(0, |request| describe_activity::response_bytes(node, request))
         }
+        // `producer_bytes` is the memory of the producer state of all logs on this node.
         DescribeProducers => node.memory.logs.producer_bytes(),
         // `entry_bytes` is the memory of all configs, quotas, ACLs, SCRAM credentials and delegation tokens.
         DescribeAcls
@@ -51,6 +56,7 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
         | DescribeUserScramCredentials
         | DescribeDelegationToken
         | ListConfigResources => 2 * node.cluster.image().entry_bytes(),
+        // Any other response is small, or proportional to its request.
         _ => 0,
     }
 }

@@ -41,7 +41,7 @@ use wire::{Api, Message};
 
 use self::answer_bytes::answer_bytes;
 
-/// Declares the rows: the API and its handler.
+/// Declares the rows: the API and its handler. `answer_bytes` estimates the memory of a row's responses.
 macro_rules! rows {
     ($($api:ident => $route:ident($($handler:path),+) $(+ $recorded:ident)?),* $(,)?) => {
         static ROWS: &[Row] =
@@ -154,8 +154,10 @@ rows! {
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 
-/// Handles a request on the active controller, if it passes a check that only the client's broker can make. The handler
-/// rejects the others.
+/// Sends a request to the active controller and returns its response, or else runs `handler` on this node.
+///
+/// `is_admitted` is a check that the client's broker must make, such as that a client does not request a delegation
+/// token after authenticating with one. A request that fails it is not forwarded, and `handler` rejects it.
 async fn forward<R, O, F>(
     mut context: Context,
     request: R,
@@ -175,7 +177,8 @@ where
         let throttle_time = tasks::millis(response.throttle_time_ms());
         return Outcome::Respond(response).and_pause(throttle_time);
     }
-    // This node is the active controller, the check has failed, or forwarding has failed and the handler reports that.
+    // The check has failed, or `context.forward` has returned `None`. Then either this node is the active controller,
+    // or forwarding has failed: `context` keeps that error, and the handler gets it when it calls the controller.
     handler(context, request).await.into()
 }
 
@@ -184,7 +187,7 @@ fn own_row(api: Api) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.api == api)
 }
 
-/// The row of an API, if the listeners of controllers, or else those of brokers, support it.
+/// The row of an API, if the kind of listener supports it. A broker listener prefers the row in `request-path`.
 fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
     if for_controllers {
         return own_row(api).filter(|_| api.on_controller());
@@ -193,8 +196,8 @@ fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
     of_request_path.or_else(|| own_row(api)).filter(|_| api.on_broker())
 }
 
-/// The rows that a listener supports, in the order of their keys. Each new connection requests them, and the search for
-/// all rows would be half of that request's work.
+/// The rows that a listener supports, in the order of their keys. They are cached, because each new connection lists
+/// them with ApiVersions, and the search for all rows would be half of that request's work.
 fn supported_rows(for_controllers: bool) -> &'static [&'static Row] {
     fn search(for_controllers: bool) -> Vec<&'static Row> {
         Api::ALL.iter().filter_map(|api| row(*api, for_controllers)).collect()

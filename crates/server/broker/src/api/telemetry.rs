@@ -44,7 +44,8 @@ pub(crate) async fn push(context: Context, request: PushTelemetryRequest) -> Pus
     PushTelemetryResponse { error_code: code.code(), ..Default::default() }
 }
 
-/// The client's attributes, against which the patterns of subscriptions are matched.
+/// The client's attributes, against which the patterns of subscriptions are matched. The software is "unknown" unless
+/// the client has reported it in ApiVersions. An IPv4 address that is mapped into IPv6 appears as IPv4.
 fn sender(context: &Context, instance_id: Uuid) -> Sender {
     Sender {
         instance_id,

@@ -14,7 +14,9 @@ enum Begun<F: Future> {
     Over(F::Output),
 }
 
-/// Starts all futures before it awaits any. The results are in the order of the futures.
+/// Starts all futures before it awaits any. The results are in the order of the futures. Each future must submit its
+/// work in its first poll, because it is not polled again until the earlier ones are complete. Callers pass at most
+/// `AT_ONCE` futures at a time.
 pub(crate) async fn together<F: Future>(each: Vec<F>) -> Vec<F::Output> {
     let mut begun = Vec::with_capacity(each.len());
     for future in each {

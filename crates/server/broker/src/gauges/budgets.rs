@@ -4,9 +4,11 @@ use broker_state::node::Node;
 use observe::Page;
 
 pub(super) fn print(node: &Node, page: &mut Page) {
-    // The memory accounts print their own gauges. `memory_use` adds the state without an account, each as a label, its
-    // bytes and the key of its limit.
+    // A memory account limits the bytes that are in use at once for one purpose, and prints its own gauges.
+    // `memory_use` lists the other state, such as committed offsets, each as a label, its bytes and the configuration
+    // key of its limit.
     node.memory.print(page);
+    // The label `node` is the process's resident memory, or 0 if that is unknown.
     let resident = ("node", runtime::resident_bytes().unwrap_or(0) as usize, "vltava.memory.bytes");
     for (kind, bytes, limit) in node.memory_use().into_iter().chain([resident]) {
         page.gauge("vltava_memory_used_bytes", &[("for", kind)], bytes as f64);

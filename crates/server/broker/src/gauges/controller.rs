@@ -19,8 +19,8 @@ pub(super) struct ControllerRates {
     commits: Recent,
 }
 
-/// Prints the gauges that come from the metadata image.
-/// Kafka's broker state is RUNNING while this node is an active broker, and RECOVERY otherwise.
+/// Adds the gauges that come from the metadata image to the page of metrics. An *active* broker is neither fenced nor
+/// in controlled shutdown. Kafka's broker state is RUNNING while this node is one, and RECOVERY otherwise.
 pub(super) fn cluster(node: &Node, page: &mut Page) {
     let image = node.cluster.image();
     let active = image.brokers().values().filter(|broker| broker.is_active()).count();
@@ -31,6 +31,7 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     let mut not_preferred = 0;
     for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
         leaderless += usize::from(!partition.has_leader());
+        // A partition without a leader counts here too.
         not_preferred +=
             usize::from(partition.preferred_leader().is_some_and(|preferred| preferred != partition.leader));
     }
@@ -44,8 +45,9 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     gauge("controlledshutdownbrokercount", shutting_down);
     gauge("globaltopiccount", image.topic_count());
     gauge("globalpartitioncount", image.partition_count());
-    // Kafka's dashboards add these two up over all nodes, and its brokers do not report them. A broker omits them only
-    // if its operator has chosen such dashboards, because other alerts may scrape only the brokers.
+    // Kafka's dashboards add these two up over all nodes, because in Kafka only controllers report them. A broker omits
+    // them only if its operator has chosen such dashboards by setting `vltava.metrics.naming`, because other alerts may
+    // scrape only the brokers.
     if node.settings.is_controller() || node.settings.explicit("vltava.metrics.naming").is_none() {
         gauge("offlinepartitionscount", leaderless);
         gauge("preferredreplicaimbalancecount", not_preferred);
@@ -136,13 +138,13 @@ impl ControllerRates {
         gauge("number_of_observers", report.observers as f64);
 
         // A contact is the result of the last request to a peer. One with a negative id is a bootstrap server and not a
-        // voter.
+        // voter. It is misconfigured if its problem lasts until an operator changes a setting.
         let contacts = node.kraft.contacts();
         gauge(
             "number_unknown_voter_connections",
             contacts.iter().filter(|contact| contact.id >= 0 && contact.is_misconfigured()).count() as f64,
         );
-        gauge("uncommitted_voter_change", 0.0);
+        gauge("uncommitted_voter_change", f64::from(report.is_changing_voters));
         let election_ms = status.elections.sum() as f64 / 1_000.0;
         gauge("election_latency_avg", election_ms / status.elections.count().max(1) as f64);
         gauge("election_latency_max", status.elections.largest() as f64 / 1_000.0);
@@ -164,7 +166,8 @@ impl ControllerRates {
     }
 }
 
-/// Prints the time since each broker's last heartbeat if this is the active controller, and the timed-out heartbeats.
+/// Prints the time since each broker's last heartbeat if this is the active controller. Kafka's timed-out heartbeats
+/// correspond to those that the controller's full queue has rejected.
 fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
     let status = node.kraft.status();
     for &broker in node.cluster.image().brokers().keys().filter(|_| node.kraft.is_active_here()) {
@@ -186,6 +189,7 @@ fn loader(node: &Node, page: &mut Page) {
     let status = node.kraft.status();
     let snapshots = status.report().snapshots_read as f64;
     page.gauge("kafka_server_metadataloader_handleloadsnapshotcount", &[], snapshots);
+    // `batches` has the numbers of records that were committed together, and `applications` the times to apply them.
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchsizes", &[], &status.batches);
     // These are the only times that Kafka reports in microseconds, so `sizes` prints them without a conversion.
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchprocessingtimeus", &[], &status.applications);
@@ -200,6 +204,7 @@ fn loader(node: &Node, page: &mut Page) {
 fn controller(node: &Node, page: &mut Page) {
     let status = node.kraft.status();
     let report = node.kraft.status().report();
+    // The offset of the last record that this node has applied; -1 until it has caught up with the metadata log.
     let published = node.cluster.published_offset() as f64;
 
     let mut gauge = |name: &str, value: f64| {
@@ -218,8 +223,8 @@ fn controller(node: &Node, page: &mut Page) {
     };
     metadata("last_applied_record_offset", published);
     metadata("last_applied_record_timestamp", report.applied_ms as f64);
-    // The broker acts on a record before it counts as committed, and a record that it cannot apply stops the node. So
-    // the lag and the error counts are always 0.
+    // These gauges count a record as committed only once the node has applied it, and a record that it cannot apply
+    // stops the node. So the lag and the error counts are always 0.
     metadata("last_applied_record_lag_ms", 0.0);
     metadata("metadata_load_error_count", 0.0);
     metadata("metadata_apply_error_count", 0.0);

@@ -23,9 +23,11 @@ const OF_GROUPS: [Api; 9] = [
     Api::TxnOffsetCommit,
 ];
 
-/// Prints the groups by protocol and state, and the activity of the group coordinators.
+/// Adds to the Prometheus `page` the groups by protocol and state, and the activity of the group coordinators. Names
+/// that start with `kafka_` are those of Kafka's metrics, and names with `vltava_` have no counterpart there.
 pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_group_coordinator_metrics";
+    // The census counts the groups, members and offsets of this broker's coordinators.
     let census = node.broker().groups.census();
 
     // Kafka's older metric names cover only classic groups.
@@ -50,6 +52,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         let labels = [("state", state.name())];
         page.gauge(&format!("{GROUP}_streams_group_count"), &labels, census.streams_in(state) as f64);
     }
+    // The census has no dead share groups, so that series is always 0.
     for (state, count) in [("Empty", census.empty_share), ("Stable", census.share - census.empty_share), ("Dead", 0)] {
         page.gauge(&format!("{GROUP}_share_group_count"), &[("state", state)], count as f64);
     }
@@ -70,22 +73,25 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
     ] {
         page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
     }
+    // This is the members' estimated memory, which `vltava.group.memory.bytes` limits.
     page.gauge("vltava_groups_member_bytes", &[], node.broker().groups.usage().member_bytes() as f64);
-    // A phase is the state of a partition's coordinator, such as loading.
+    // A phase is the state, such as loading, of the coordinator for one partition of `__consumer_offsets`.
     for (phase, count) in node.broker().groups.phases() {
         page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
     }
 
-    // `decisions` has the counters of the coordinators' events, and `loads` the times of their log replays.
+    // `decisions` counts events such as offset commits and rebalances, and `loads` has the times of the log replays.
     let counted = node.broker().groups.counted();
     for (name, count) in counted.decisions.named() {
         page.counter(&format!("{GROUP}_{name}_count"), &[], count);
+        // `rates` derives the recent per-second rate from the counter.
         rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
     }
     load_times(GROUP, &counted.loads, page);
-    // A coordinator handles a request on the thread that read it, so there is no queue.
+    // A coordinator handles a request on the thread that read it. There is no queue, so Kafka's queue metrics are zero.
     page.gauge(&format!("{GROUP}_event_queue_size"), &[], 0.0);
     percentiles(&format!("{GROUP}_event_queue_time_ms"), &Summary::default(), page);
+    // `work_on` has the processing times of these APIs' requests, without their waits.
     percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
 }
 

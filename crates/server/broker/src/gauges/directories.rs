@@ -8,6 +8,8 @@ use observe::Page;
 use remote_storage::tier::evict::Cached;
 use replica_manager::partition::Partition;
 
+/// Adds the metrics of each log directory, and their totals, to the metrics page. `partitions` are this broker's
+/// replicas. A cordoned directory is one that takes no new replicas.
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let image = node.cluster.image();
     let mut offline = 0;
@@ -30,6 +32,7 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
             page.gauge("vltava_log_directory_size_bytes", &labels, space.total as f64);
         }
         // Evictable segments are also in the object store, so the broker can delete them when it needs the space.
+        // `remote` is `None` without a store. `Cached::of` finds those segments in the directory with this index.
         let remote = node.broker().remote.as_ref();
         let evictable = remote.map_or(0, |remote| Cached::of(remote, partitions, index).evictable_bytes());
         page.gauge("vltava_log_directory_evictable_bytes", &labels, evictable as f64);
@@ -37,11 +40,11 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
             page.gauge("vltava_log_directory_full_seconds", &labels, time.as_secs() as f64);
         }
 
-        // The marks are the three free-space thresholds. The reserve is a file that the broker deletes when the disk is
-        // full.
+        // The marks are the three free-space thresholds: at the first the broker warns, and at the others it stops
+        // writes in two stages. The reserve is a file that the broker deletes to gain space when the disk is full.
         page.gauge("vltava_log_directory_marks_passed", &labels, f64::from(directory.marks_passed()));
         page.gauge("vltava_log_directory_reserve", &labels, f64::from(u8::from(directory.has_reserve())));
-        // The journal makes many logs durable with one fsync.
+        // The journal is the directory's shared write-ahead file, which makes many logs durable with one fsync.
         let (journal_bytes, journal_fsyncs) = directory.journal_usage();
         page.gauge("vltava_log_directory_journal_bytes", &labels, journal_bytes as f64);
         page.counter("vltava_log_directory_journal_fsyncs_total", &labels, journal_fsyncs);

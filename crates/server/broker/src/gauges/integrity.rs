@@ -1,4 +1,5 @@
-//! The background scan, repairs, and tombstones that wait for other replicas.
+//! The metrics of the background scan for corrupt segments (the scrubber), of their repair from other replicas, and of
+//! tombstones that wait for other replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,8 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
     page.counter("vltava_log_scan_bytes_total", &[], counts.scanned_bytes.load(Ordering::Relaxed));
     page.counter("vltava_log_scan_passes_total", &[], counts.passes.load(Ordering::Relaxed));
     page.counter("vltava_log_repaired_segments_total", &[], counts.repaired_segments.load(Ordering::Relaxed));
-    // `awaited` lists the brokers for which a replica keeps expired tombstones or transaction markers.
+    // Compaction keeps expired tombstones and transaction markers while another replica may still need them. `awaited`
+    // lists the brokers of those replicas.
     let waiting = partitions.iter().filter(|partition| !compaction::awaited(&image, partition).is_empty());
     page.gauge("vltava_log_compaction_waiting", &[], waiting.count() as f64);
 }

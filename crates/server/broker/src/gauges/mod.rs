@@ -30,6 +30,7 @@ struct Printer {
     started_ms: TimestampMs,
     threads: Threads,
     controller_rates: ControllerRates,
+    /// Derives recent per-second rates from counters.
     rates: Rates,
     /// The durations of log fsyncs, in microseconds.
     syncs: Arc<Summary>,
@@ -57,11 +58,12 @@ pub fn register(node: &Arc<Node>) {
 }
 
 impl Printer {
-    /// Prints all gauges of the node for one scrape.
+    /// Prints all gauges of the node for one scrape. `page` collects the response in Prometheus's text format.
     fn print(&self, node: &Node, page: &mut Page) {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
-        // Conditions are the node's own problems, and findings are those of the cluster that it knows of.
+        // Conditions are the problems that the node reports about itself. Findings are the problems of the cluster that
+        // it knows of.
         node.conditions.print_with(problems::findings(node, &all), page);
 
         // A node is unfit while a problem, such as a full disk, keeps it from working.
@@ -71,6 +73,7 @@ impl Printer {
             page.gauge("vltava_node_unfit", &[("cause", cause.name())], f64::from(u8::from(is_unfit)));
         }
 
+        // A node that is only a controller has no `broker`.
         if let Some(broker) = &node.broker {
             partitions::replica_manager(node, &all, page);
             for partition in all.iter() {
@@ -86,14 +89,17 @@ impl Printer {
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
 
-            // These count the produce responses that have waited for the leader's lease, and the `acks=1` records that
-            // this broker truncated after it was replaced.
+            // The lease is the active controller's promise not to move this broker's leaderships for a time. The
+            // counters have the produce responses that waited for a valid lease, and the records that this broker
+            // acknowledged with `acks=1` but truncated after it was replaced as the leader.
             let acks = &node.detector.lease.acks;
             page.counter("vltava_lease_delayed_responses_total", &[], acks.delayed_responses.value());
             page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
+            // The balancer runs in the active controller and moves replicas automatically, under a throttle of its own.
             page.counter("vltava_balancer_copied_bytes_total", &[], broker.throttles.balancer_follower.total());
             broker.fetch_sessions.print(page);
-            // `wal` serves the diskless topics and the backup, and `remote` the tiered segments.
+            // `wal` is the write-ahead log in the object store, for the diskless topics and the backup. `remote` is
+            // tiered storage. Both are `None` without an object store.
             if let Some(wal) = &broker.wal {
                 wal.print(&all, page);
             }
@@ -104,6 +110,7 @@ impl Printer {
             broker.share_partitions.print(page);
             broker.telemetry.print(&node.cluster.image(), now, page);
 
+            // These are the recent rates of the throttled replication traffic, derived from its byte totals.
             self.rates.print(
                 "kafka_server_leaderreplication_byte_rate",
                 &[],
@@ -139,6 +146,8 @@ impl Printer {
         requests(node, page);
         sockets::print(node, &self.rates, now, page);
         let remote = node.broker.as_ref().and_then(|broker| broker.remote.as_ref());
+        // The object store's gauges also reflect a recent error of tiered storage that needs an operator, even if the
+        // store itself has not failed.
         let has_problem = remote.is_some_and(|remote| remote.problem().is_some());
         if let Some(store) = &node.store {
             object_store::print(store, has_problem, page);

@@ -3,8 +3,8 @@
 use bucket_client::Store;
 use observe::Page;
 
-/// `has_problem` means that tiered storage has a recent error which needs an operator, apart from the store's own
-/// failure.
+/// Adds the store's metrics to the Prometheus page. `vltava_store_failing` is 1 while the store reports a failed
+/// request, or with `has_problem`, which means that tiered storage has a recent error that needs an operator.
 pub(super) fn print(store: &Store, has_problem: bool, page: &mut Page) {
     let stats = store.stats();
     let requests = [("put", stats.puts), ("get", stats.gets), ("list", stats.lists), ("delete", stats.deletes)];

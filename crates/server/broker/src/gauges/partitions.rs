@@ -13,6 +13,7 @@ use replica_manager::partition::{Partition, Replicas};
 use types::{NodeId, TimestampMs};
 
 /// Prints the gauges of Kafka's ReplicaManager and replica fetchers, which count this broker's partitions by state.
+/// `partitions` are the open local replicas, and `page` is the Prometheus text of one scrape.
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();
     let is_offline = |partition: &Partition| offline.get(partition.directory()).copied().unwrap_or(false);
@@ -27,8 +28,8 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
         let count = partitions.iter().filter(|partition| test(partition)).count();
         page.gauge(&format!("kafka_server_replicamanager_{name}"), &[], count as f64);
     };
-    // `replicas` has the counts only on the leader, so these tests match only led partitions. `required` is the minimum
-    // ISR.
+    // `replicas` is `None` on a follower, so these tests match only partitions that this broker leads. `required` is
+    // the minimum ISR.
     let led = |test: fn(Replicas) -> bool| move |partition: &Partition| partition.replicas().is_some_and(test);
     gauge("partitioncount", &|_| true);
     gauge("leadercount", &|partition| partition.is_leader());
@@ -56,6 +57,7 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
 
     let max_lag = fetchers.max_lag() as f64;
     let failed = fetchers.failed_partitions() as f64;
+    // Fetchers are tasks and have no threads of their own, so Kafka's `deadthreadcount` is always 0.
     for (name, value) in [("maxlag", max_lag), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)] {
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
     }
@@ -142,7 +144,7 @@ pub(super) fn topics(node: &Node, page: &mut Page) {
     }
     let replication = &node.metrics.replication;
     for (name, count) in [
-        // Fetched records are sent as they are stored.
+        // Only Fetch 0 to 3 converts records, and those conversions are not counted.
         ("fetchmessageconversions", 0),
         ("replicationbytesin", replication.bytes_in.value()),
         ("replicationbytesout", replication.bytes_out.value()),

@@ -36,7 +36,8 @@ fn finding(kind: &Kind) -> Finding {
     Finding::new(kind.severity, kind.name, "")
 }
 
-/// The nodes that are unfit or fenced. Failed writes to the object store stop no replica.
+/// The nodes that are unfit, fenced or in controlled shutdown. Failed writes to the object store (`DeniedStore`) do not
+/// count, because they stop no replica.
 fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut unfit = BTreeSet::new();
@@ -49,7 +50,7 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
             let clients = if problem.stage == Stage::Confirmed && leads() {
                 ClientImpact::Affected
             } else if problem.stage == Stage::Confirmed && problem.cause.stops_node() && image.broker(id).is_some() {
-                // It applies no metadata, so it does not learn that its leaderships have moved.
+                // Its disk hangs or its metadata is stale, so it does not learn that its leaderships have moved.
                 ClientImpact::AffectedIf("consumers still fetch from it")
             } else {
                 ClientImpact::Unaffected
@@ -100,12 +101,15 @@ struct Damaged {
 }
 
 /// The partitions that are offline, under their minimum ISR or under-replicated, and the failed disks among the causes.
-/// `full` has the brokers whose only disk is full.
+/// `partitions` are those with a replica on this broker, and `full` has the brokers whose only disk is full.
 ///
-/// It follows the gauges: all offline partitions, and the others of this leader. So a partition can count twice.
+/// Like the metrics, it covers all offline partitions of the cluster, and otherwise only those that this broker leads.
+/// A partition under its minimum ISR can also count as under-replicated.
 fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &BTreeSet<NodeId>) -> Vec<Finding> {
     let [mut offline, mut below_min_isr, mut under_replicated]: [Damaged; 3] = Default::default();
     let mut failed_disks = BTreeSet::new();
+    // Adds a partition to one of the three problems, with the brokers whose replicas it lacks. If such a replica is
+    // assigned to a directory that is not online, its broker has a failed disk.
     let mut add = |damaged: &mut Damaged, topic: &str, number: i32| {
         let Some(partition) = image.partition(topic, number) else { return };
         damaged.partitions.push(TopicPartition::new(topic, number));
@@ -132,9 +136,11 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
             || partition.as_leader(|leader| leader.in_sync().iter().filter(|id| full.contains(id)).count());
         // A full broker in the ISR cannot take the next write, so it does not count towards the minimum.
         let unwritable = if full.is_empty() { 0 } else { count_full().unwrap_or(0) };
+        // `required` is the minimum ISR.
         if replicas.in_sync < replicas.required + unwritable {
             add(&mut below_min_isr, partition.topic_name(), partition.number());
         }
+        // `lacks_replica` ignores the replicas that a reassignment is adding.
         if super::partitions::lacks_replica(image, partition) {
             add(&mut under_replicated, partition.topic_name(), partition.number());
         }
@@ -143,7 +149,7 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
     let mut found: Vec<Finding> = failed_disks.into_iter().map(|id| finding(&DISK_FAILED).nodes([id])).collect();
     for (kind, damaged) in [(&OFFLINE, offline), (&UNDER_MIN_ISR, below_min_isr), (&UNDER_REPLICATED, under_replicated)]
     {
-        // A kind without affected partitions gives no finding.
+        // `affecting` returns `None` if the list of partitions is empty.
         found.extend(finding(kind).nodes(damaged.absent).affecting(damaged.partitions));
     }
     found

@@ -69,6 +69,7 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
     page.gauge("process_start_time_seconds", &[], started_ms as f64 / 1_000.0);
     page.gauge("process_max_fds", &[], runtime::open_file_limit() as f64);
 
+    // A value is `None` if the operating system does not report it, and its metric is then left out.
     let usage = runtime::Usage::now();
     for (name, value) in [
         ("process_resident_memory_bytes", runtime::resident_bytes().map(|bytes| bytes as f64)),
@@ -80,7 +81,7 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
     }
 
     for (name, value) in [("read", usage.read_bytes), ("write", usage.written_bytes)] {
-        // Broker and controller are one process.
+        // Kafka has these metrics for each role. Broker and controller are one process, so both get the same value.
         for server in ["kafkaserver", "controllerserver"] {
             if let Some(value) = value {
                 page.gauge(&format!("kafka_server_{server}_linux_disk_{name}_bytes"), &[], value as f64);
@@ -88,6 +89,7 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
         }
     }
     if let Some(time) = usage.cpu_time {
+        // `total` prints a counter with a fractional value.
         page.total("process_cpu_seconds_total", &[], time.as_secs_f64());
     }
 }

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use broker_state::node::Node;
 use observe::{Page, escape};
 
+/// Adds two counters for each user to the Prometheus `page`. `user_bytes` tracks a limited number of users, and lists
+/// the rest together as `(other)`.
 pub(super) fn print(node: &Node, page: &mut Page) {
-    // Two names can give the same label, and Prometheus accepts each series only once.
+    // The label is the name with its control characters escaped, except the line feed, which `page` escapes. A name may
+    // contain such an escape sequence literally, so two names can give the same label. Their bytes are summed, because
+    // Prometheus accepts each series only once.
     let mut by_label: BTreeMap<String, [u64; 2]> = BTreeMap::new();
     for (user, [produced, fetched]) in node.activity.user_bytes.lock().all() {
         let label = escape::escaped(user, |character| character != '\n' && escape::is_unsafe(character));

@@ -16,6 +16,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a node that has been ready does not count as available.
 pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
+    // A serving broker is active and has a directory online. A node that is only a controller must reach the active
+    // controller.
     if !super::is_serving(node) {
         return Err("not serving");
     }
@@ -31,13 +33,14 @@ pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
     if is_full || !node.kraft.reaches_controller() { check_with_peers(node).await } else { Ok(()) }
 }
 
-/// Checks this broker against the metadata of other brokers. Fails if one of them sees it fenced or outside an ISR, or
-/// if there are others and none can be reached.
+/// Checks this broker against the metadata of other brokers, because its own may be stale. Fails if one of them sees it
+/// fenced or outside an ISR, or if there are others and none can be reached.
 async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
     let addresses: Vec<Address> = {
         let image = node.cluster.image();
         let listener = &node.settings.listeners().inter_broker_name;
         let others = active_brokers(&image).into_iter().filter(|&id| id != node.id);
+        // A broker without an address on the inter-broker listener is skipped.
         others.filter_map(|id| Address::of_broker(&image, id, listener).ok()).take(MAX_QUERIED).collect()
     };
     // Null topics request all topics.
@@ -47,8 +50,9 @@ async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
         let query = async { node.peers.connect(Role::Broker, address).await?.ask(&request).await };
         match tasks::timeout(QUERY_TIMEOUT, query).await {
             Some(Ok(response)) => View::of_response(&response, &node.cluster.image()).judge(node.id)?,
-            // That broker is down, and the network works.
+            // That broker's host has refused the connection. So that broker is down, but the network works.
             Some(Err(PeerError::Refused)) => {}
+            // A timeout or another error leaves open whether this broker is cut off.
             Some(Err(_)) | None => continue,
         }
         is_isolated = false;
@@ -93,8 +97,8 @@ impl View {
         View { active: response.brokers.iter().map(|broker| broker.node_id).collect(), lagging }
     }
 
-    /// If all brokers lag, the first one passes so that clients can still bootstrap. The others block a drain.
-    /// Fails if this view shows the broker as fenced or lagging.
+    /// Fails if this view shows the broker as fenced or lagging. If all brokers lag, the one with the lowest id passes,
+    /// so that clients can still bootstrap. The others fail, which keeps Kubernetes from draining a node.
     fn judge(&self, id: NodeId) -> Result<(), &'static str> {
         if !self.active.contains(&id) {
             return Err("the broker is fenced");

@@ -29,8 +29,8 @@ pub(crate) struct Measured {
     pub(crate) unread: BTreeMap<Offset, Unread>,
 }
 
-/// Partitions whose leader does not respond are left out.
-/// `wanted` has each partition with the offsets from which to search. `group` runs the blocking work.
+/// Queries the leader of each partition in `wanted`, with the offsets from which to search. Partitions whose leader
+/// does not respond are left out. `group` runs the blocking work.
 pub(crate) async fn query(
     node: &Arc<Node>,
     group: &TaskGroup,
@@ -39,7 +39,7 @@ pub(crate) async fn query(
     let queries = encode(node, &wanted);
     let mut measured = Vec::new();
     let responses = queries.send(node, group, Kind::Logs).await;
-    // `items` has the indexes into `wanted`, in the order of the results.
+    // Each response has the results of several items, and `items` has their indexes into `wanted`, in that order.
     for (items, mut results) in responses.results {
         for item in items {
             let (id, offsets) = &wanted[item];
@@ -47,7 +47,8 @@ pub(crate) async fn query(
         }
     }
 
-    // An earlier build reports only the high watermark, so it gets no request for a search.
+    // A broker of an earlier build ignores the query. A plain ListOffsets request, which `log_offsets` sends, can give
+    // the high watermark but cannot search. So only the items without offsets are repeated with it.
     let mut unsupported = BTreeSet::new();
     for item in responses.unsupported {
         let (id, offsets) = &wanted[item];
@@ -72,6 +73,7 @@ fn encode(node: &Node, wanted: &[(PartitionId, Vec<Offset>)]) -> Queries {
         let Some(leader) = image.topic_by_id(id.0).and_then(|topic| image.leader_of(&topic.name, id.1)) else {
             continue;
         };
+        // This starts the item with its partition, and returns the buffer for the rest of it.
         let bytes = queries.add(leader, item, *id);
         bytes.put_u32(offsets.len() as u32);
         for offset in offsets.iter() {
@@ -126,7 +128,8 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
             // A failed search reports no progress.
             let (offset, timestamp) = search(node, partition, from, &mut max_skipped).unwrap_or((from, None));
             results.put_i64(offset);
-            // A record without a timestamp counts from the sample that finds it, as one from the future does.
+            // A record without a timestamp is reported as one from the future. The age of such a record counts from the
+            // sample that finds it.
             results.put_i64(
                 timestamp.map_or(NO_TIMESTAMP, |written_ms| if written_ms < 0 { TimestampMs::MAX } else { written_ms }),
             );
@@ -157,6 +160,8 @@ pub(crate) fn search(
 
     let allowed = MAX_SKIPPED_PER_SEARCH.min(*max_skipped);
     let mut left = allowed;
+    // The search skips transaction markers, aborted transactions and compacted batches, up to the high watermark. Its
+    // timestamp is the largest one of the first batch with records.
     let found = partition.log().first_unread(from, &mut left);
     *max_skipped -= allowed - left;
     found.ok()

@@ -128,10 +128,13 @@ async fn send_to(
     responses
 }
 
-/// `None` without a response, and `Some(None)` for a response without results.
+/// Runs one query on `broker`, which may be this one. `None` without a response, and `Some(None)` for a response
+/// without results: the broker has ignored the query, or could not evaluate it.
 async fn call(node: &Arc<Node>, group: &TaskGroup, kind: Kind, broker: NodeId, query: Bytes) -> Option<Option<Bytes>> {
     if broker == node.id {
         let node = node.clone();
+        // `evaluate` may wait for the disk, so it runs on a blocking thread of the task group. That fails if the group
+        // has stopped, or after a panic.
         return group.blocking(move || evaluate(&node, kind, query)).await.ok();
     }
     // The receiver evaluates a query only in a request with a broker's replica id.
@@ -140,6 +143,7 @@ async fn call(node: &Arc<Node>, group: &TaskGroup, kind: Kind, broker: NodeId, q
         Kind::Logs => request.set_lag_logs(query),
         Kind::ShareOffsets => request.set_lag_share_offsets(query),
     }
+    // `coordinators` is the client for requests to other brokers.
     let response = node.broker().coordinators.ask(broker, &request).await.ok()?;
     Some(match kind {
         Kind::Logs => response.lag_logs().cloned(),

@@ -2,8 +2,8 @@
 //! each group.
 //!
 //! An item is a partition, an int32 length and the group id. Its result is the byte 0 if the broker is not the loaded
-//! coordinator. Otherwise it is the byte 1, the start offset as an int64, and the finished records behind it as an
-//! int32.
+//! coordinator. Otherwise it is the byte 1, the start offset as an int64, and the number of finished records from that
+//! offset on as an int32.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use types::{NO_OFFSET, Offset, SHARE_GROUP_STATE, Str};
 
 use super::{Kind, Queries, get_partition};
 
-/// The start offset and the number of finished records behind it, in the order of the keys. `None` where the
+/// The start offset and the number of finished records from there on, in the order of the keys. `None` where the
 /// coordinator does not respond.
 pub(crate) async fn query(node: &Arc<Node>, group: &TaskGroup, keys: Vec<ShareKey>) -> Vec<Option<(Offset, i32)>> {
     let mut found = vec![None; keys.len()];
@@ -49,6 +49,7 @@ fn encode(node: &Node, keys: &[ShareKey]) -> Queries {
     for (item, key) in keys.iter().enumerate() {
         let number = partition_of(&key.to_string(), partitions);
         let Some(coordinator) = image.leader_of(SHARE_GROUP_STATE, number) else { continue };
+        // `add` writes the item's partition, and returns the buffer for the rest of the item.
         let bytes = queries.add(coordinator, item, (key.topic_id, key.partition));
         bytes.put_u32(key.group.len() as u32);
         bytes.put_slice(key.group.as_str().as_bytes());
@@ -78,8 +79,8 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
         }
         let key = ShareKey { group: Str::from_utf8(query.split_to(length)).ok()?, topic_id, partition };
 
-        // `look_at` gives `None` unless the key's coordinator is loaded here. A key without stored state has no start
-        // offset.
+        // `look_at` hashes the key to one of the state topic's `partitions`, and gives `None` unless that partition's
+        // coordinator is loaded here. `ledger` is its replicated state. A key without stored state has no start offset.
         let progress = node.broker().persister.coordinators.look_at(&key.to_string(), partitions, |ledger, _| {
             Some(ledger.stored_state(&key).map_or((NO_OFFSET, 0), |state| (state.start_offset, state.complete_count)))
         });

@@ -44,7 +44,8 @@ pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartErro
     Ok(warnings)
 }
 
-/// Turns the result of a lookup into a warning, an error, or `None` if the name resolves.
+/// Turns the result of a lookup into a warning, an error, or `None` if the name resolves. `is_strict` is the value of
+/// `VERIFY`. `Unknown` means that the name does not exist, and `LookupFailed` that the lookup gave no result.
 fn judge(listener: &str, host: &str, found: HostName, is_strict: bool) -> Result<Option<String>, StartError> {
     let intro = format!("listener {listener} advertises the host {host}");
     match found {

@@ -94,6 +94,7 @@ pub fn assemble(
     let id = settings.node_id();
     let clock = options.clock.clone();
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
+    // `for_topics` has the directories of `log.dirs`, and `damaged` the logs that were found corrupt.
     let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
     let cluster = MetadataCache::new(ControllerOptions::default().supported_features);
     // The handle through which the node reaches the quorum and its own controller.
@@ -112,7 +113,8 @@ pub fn assemble(
     conditions.set_value("file", &options.config_argument);
     let incarnation_id = Uuid::from_random(options.random.next_16());
 
-    // The broker's parts are built from the node's, so they are added afterwards.
+    // The broker's parts are built from the node's, so they are added afterwards. `surveyed` has the findings of the
+    // node's periodic inspection, and `lost_brokers` the brokers to which it has lost its connection.
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -151,13 +153,17 @@ pub fn assemble(
     let background = TaskGroup::default();
     // Leaders send their proposed ISR changes through this channel to the task that submits them.
     let (proposals, isr_changes) = mpsc::unbounded_channel();
-    node.broker =
-        node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background, options.schema_registry));
+    if node.settings.is_broker() {
+        node.broker = Some(broker(&node, &options.disk, &peers, &background, options.schema_registry)?);
+    }
 
     // The guard is a file that keeps Apache Kafka from starting on these directories while the cluster has a mirror.
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
-    // Opening the driver replays the metadata log. A negative `metadata.max.retention.bytes` means no limit.
+    // Opening the driver replays the metadata log. A negative `metadata.max.retention.bytes` means no limit. With
+    // `has_lost_log`, the replica votes for no candidate with an empty log. With `ignores_case`, no new topic may
+    // differ from another only in case. With `names_other_controllers`, a sole voter stops when the leader of another
+    // quorum contacts it. The driver calls `failed` when the log fails and the node must stop.
     let driver = Driver::open(DriverParts {
         kraft: node.kraft.clone(),
         cluster: node.cluster.clone(),
@@ -200,31 +206,36 @@ fn durability(settings: &Settings) -> Durability {
 }
 
 /// Builds the parts that only a broker has. `registry` is the schema registry against which it validates schema ids.
+/// `peers` connects to the other nodes, and `background` runs the parts' tasks.
 fn broker(
     node: &Node,
     disk: &runtime::Disk,
     peers: &Peers,
     background: &TaskGroup,
     registry: Option<Arc<dyn SchemaRegistry>>,
-) -> Broker {
+) -> Result<Broker, StartError> {
+    // `cluster` is the metadata cache, and `partitions` has this broker's replicas. Many parts also get
+    // `node.conditions`, through which they report problems to the operator.
     let settings = &node.settings;
     let clock = &node.clock;
     let cluster = &node.cluster;
     let partitions = Arc::new(Partitions::default());
 
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
+    // This is the coordinators' view of the topics in the last published metadata.
     let topics = Arc::new(ClusterTopics::new());
     // There is no metadata yet, so the coordinators start without dynamic configs.
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
     let groups = Arc::new(GroupCoordinators::new(of_groups, topics.clone(), clock.clone(), commit_timeout));
 
-    // Each user gets a client of its own for requests to other brokers.
+    // Each part that sends requests to other brokers gets a client of its own.
     let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
     let write_timeout = tasks::millis(settings.get_int(key!("share.coordinator.write.timeout.ms")));
     let share_state = ShareCoordinators::new(share_coordinator_options(settings), topics, clock.clone(), write_timeout);
-    // The persister reads and writes share state, wherever its coordinator is.
+    // The persister reads and writes the share groups' state of each partition, wherever its coordinator is.
     let persister = Persister::new(share_state, node.id, cluster.clone(), brokers(), background.clone());
 
+    // The transaction coordinators write their commit and abort markers through this, to local and remote partitions.
     let markers = Arc::new(MarkerWriter::new(
         partitions.clone(),
         groups.clone(),
@@ -234,7 +245,7 @@ fn broker(
         brokers,
     ));
 
-    // The feature level is set later, when the metadata log is read.
+    // The feature level `transaction.version` is set later, when the metadata log is read.
     let transaction_version = 0;
     let transactions = TransactionCoordinators::new(
         transaction_options(settings, transaction_version),
@@ -243,6 +254,7 @@ fn broker(
         commit_timeout,
     );
 
+    // `logs` bundles what the parts that work on local logs need, such as compaction and tiered storage.
     let logs = LogManager {
         node: node.id,
         settings: settings.clone(),
@@ -256,9 +268,11 @@ fn broker(
     };
     // Moves of replicas between this broker's directories.
     let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
+    // These are the rate limits of replication and of tiered storage.
     let throttles = Arc::new(Throttles::new(settings));
 
-    // The broker as a client of its own cluster.
+    // With this client, a part reads and writes topics of its own cluster. `work` limits the memory of work such as
+    // decompression.
     let client = || TopicClient {
         node: node.id,
         clock: clock.clone(),
@@ -270,16 +284,21 @@ fn broker(
         brokers: brokers(),
         work: node.memory.work.clone(),
     };
-    // The access to remote segments exists only with an object store.
+    // `remote` is tiered storage, which exists only with an object store.
     let remote = node.store.clone().map(|store| {
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone(), disk)
     });
-    // This lends the group coordinators to the mirrors and the backup.
+    // Through this, the mirrors and the backup access the groups' offsets. A mirror copies topics from another cluster,
+    // and the backup keeps what a restore of this cluster needs in the object store.
     let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
-    // The write-ahead log in the object store serves the diskless topics and the backup.
+    // The write-ahead log in the object store serves the backup, and the diskless topics, which replicate through it.
     let new_wal = |remote| Wal::new(remote, shared_groups.clone(), disk, &node.memory.node, background.clone());
-    let wal = remote.clone().map(new_wal).map(Arc::new);
+    let wal = remote.clone().map(new_wal).transpose().map_err(|error| StartError::Metadata(error.to_string()))?;
+    let wal = wal.map(Arc::new);
 
+    // The fetchers copy the leaders' records to this broker's followers. With `downloads`, they get those of a diskless
+    // topic from the object store. `detector` is the node's failure detection, and `lost` has the brokers to which it
+    // has lost its connection.
     let fetcher_parts = FetcherParts {
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
         options: FetcherOptions::of(settings, node.memory.replica_fetches.clone()),
@@ -295,6 +314,7 @@ fn broker(
         throttles: throttles.clone(),
     };
 
+    // The two topics are the definitions with which a mirror creates these internal topics.
     let mirrors = Mirrors::new(MirrorParts {
         logs: logs.clone(),
         cluster_id: node.cluster_id.clone(),
@@ -307,6 +327,7 @@ fn broker(
         background: background.clone(),
     });
 
+    // This manages the ISRs of the partitions that the broker leads. `lines` limits its log lines about changes.
     let isr = IsrManager {
         node: node.id,
         clock: clock.clone(),
@@ -329,7 +350,12 @@ fn broker(
         background: background.clone(),
     });
 
-    Broker {
+    // `coordinators` sends requests to the transaction coordinators of other brokers. `handing_over` is set while a
+    // controlled shutdown moves the leaderships away. A telemetry push is decompressed, so the work memory limits its
+    // size too.
+    // The scrubber finds corrupt segments, and repairs them from other replicas. `max_fetch_pause` is the longest delay
+    // between two small responses to a consumer that has many partitions and no fetch session.
+    Ok(Broker {
         partitions,
         share_partitions,
         fetchers: Arc::new(Fetchers::new(fetcher_parts, settings, background.clone())),
@@ -362,7 +388,7 @@ fn broker(
         producer_ids: ProducerIds::new(node.id, node.controller.clone()),
         schemas: Arc::new(SchemaValidator::new(registry, clock.clone(), background.clone(), &node.metrics.registry)),
         handing_over: Watched::new(false),
-    }
+    })
 }
 
 /// Whether consumers may fetch from a replica in their rack. Any other selector gets only a warning: it only chooses
@@ -387,6 +413,9 @@ fn publisher(
     isr_changes: UnboundedSender<Arc<Partition>>,
     mirror_guard: MirrorGuard,
 ) -> Publisher {
+    // `sync_turns` limits the concurrent fsyncs of logs in each directory, and `activity` has the reasons for which
+    // periodic tasks must visit the partitions. `lease` is the active controller's guarantee of this broker's
+    // leaderships.
     let replicas = node.broker.as_ref().map(|broker| ReplicaPublisher {
         node: node.id,
         settings: node.settings.clone(),

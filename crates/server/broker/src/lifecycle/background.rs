@@ -22,10 +22,10 @@ use types::CLUSTER_METADATA;
 use super::{history, log_memory, room};
 use crate::survey::Survey;
 
-/// The interval between checks of the producer state's memory.
+/// The interval between checks of the producer state's memory, and between expiries of the clients' pushed metrics.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
 
-/// The interval between checks of logs with `flush.ms` or padding, and of the index memory.
+/// The interval of the frequent work, such as the checks of logs with `flush.ms` or padding.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
 
 /// The maximum number of idle logs that one round closes. Each takes a few fsyncs, and a shutdown waits for the round.
@@ -34,7 +34,8 @@ const MAX_CLOSED_PER_ROUND: u64 = 500;
 /// The interval between checks of the key store and trust store files.
 const STORES_CHECK: Duration = Duration::from_secs(10);
 
-/// Starts what must run before the node joins the cluster.
+/// Starts what must run before the node joins the cluster. A task of `spawn_to_end` watches the group's token itself,
+/// and a stop waits for it.
 pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: UnboundedReceiver<Arc<Partition>>) {
     // The failure detector probes the other nodes, and the self-check watches this node's disks and metadata.
     group.spawn(node.detector.clone().run());
@@ -68,7 +69,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
     group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));
 }
 
-/// Starts the periodic work of a node that serves.
+/// Starts the periodic work of a node that has joined the cluster. Its tasks belong to `group`, and stop with it.
 pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     // An interval from the settings, limited to between 1 ms and one day.
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
@@ -76,7 +77,8 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     group.spawn(room::watch(node.clone(), group.clone()));
     repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
 
-    // One task for each directory, so that a slow disk does not delay the others.
+    // One task for each directory, so that a slow disk does not delay the others. `with_metadata` includes a separate
+    // directory of the metadata log.
     for directory in node.directories.with_metadata().cloned() {
         let interval = every("log.flush.offset.checkpoint.interval.ms");
         group.spawn(super::checkpoints::run(node.clone(), group.clone(), directory, interval));
@@ -97,11 +99,12 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
         check_journals(node);
         flush(node);
         trim(node);
+        // This keeps the indexes and the caches of the logs' latest records within their memory limit.
         log_memory::shrink_indexes(node);
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
-        // The replicas' traffic is sampled whenever a new interval of the console's rates has begun.
+        // Each replica's traffic is sampled whenever the rates that the web console shows begin a new interval.
         if let Some(broker) = &node.broker
             && node.activity.sample_if_due(&broker.partitions, &node.metrics.requests, &node.cluster)
         {
@@ -109,6 +112,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
         }
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
+        // Where memory is short, this expires idle producers early.
         log_memory::forget_producers(node);
         if let Some(broker) = &node.broker {
             broker.telemetry.expire(&node.cluster.image(), node.clock.monotonic());
@@ -119,6 +123,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     // has its own task, apart from the survey, which can wait for a disk.
     let raiser = node.conditions.raiser();
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
+        // `set` raises this condition, or clears it for `None`.
         raiser.set(slow_metadata_fsync(node));
         node.conditions.tick();
     });
@@ -128,13 +133,14 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         survey.lock().run_if_due(node);
         if let Some(broker) = &node.broker {
-            // Store the new writers and readers of topics, so that a crash loses almost none.
+            // Store which clients have newly written or read each topic, so that a crash forgets almost none.
             node.activity.save_users(&broker.partitions, &node.cluster, node.clock.now_ms());
         }
     });
 
-    // Write this node's administrative changes to the history's topic.
+    // Write this node's administrative changes to the internal topic that keeps the history of such changes.
     group.spawn(history::write(node.clone(), group.clone()));
+    // The balancer moves replicas by itself. A controller plans the moves, and a broker reports its disks for that.
     super::balancer::start(node, group);
 
     let Some(broker) = &node.broker else { return };
@@ -148,6 +154,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     }
     // Report the directory of each replica to the controller.
     group.spawn(moves::keep_reported(broker.moves.clone()));
+    // Mirrors copy topics from other clusters. The sampler measures the lag of the groups that this broker coordinates.
     group.spawn(broker.mirrors.clone().run());
     group.spawn(super::lag_sampler::run(node.clone(), group.clone()));
 
@@ -240,7 +247,8 @@ pub fn retain(node: &Node) {
     }
 
     // Store the new log start offsets before the followers see them. Otherwise a power failure can bring the segments
-    // back, and the followers would then seem to have lost records.
+    // back, and the followers would then seem to have lost records. An offset that cannot be stored is announced too,
+    // because its segments are already deleted.
     for (directory, logs) in node.directories.grouped(&moved) {
         if let Err(error) = directory.store_log_starts(&logs) {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot checkpoint the log start offsets");
@@ -331,6 +339,7 @@ fn flush(node: &Node) {
 
 /// Truncates the zero padding that busy logs write ahead of their end, once they have become quiet.
 fn trim(node: &Node) {
+    // A directory's flag says that one of its logs may have padding, which saves an idle node from visiting all logs.
     // Use `count` instead of `any`, so that the flag of every directory is reset.
     if node.directories.with_metadata().filter(|directory| directory.take_padding_flag()).count() == 0 {
         return;

@@ -1,5 +1,7 @@
-//! A node's part in balancing: the rounds on a controller, and on a broker the reports and its own log directories.
-//! While the balancer is off, the tasks only wait for the metadata to change, and time the brokers' outages.
+//! A node's part in balancing. The balancer runs on the active controller. In each *round*, a periodic pass over the
+//! cluster, it may move replicas between brokers. A broker reports its load to it, and balances its own log
+//! directories. While the balancer is off, the tasks only wait for the metadata to change, and time the brokers'
+//! outages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,15 +89,16 @@ fn add_to_history(node: &Node, change: Change) {
 /// while this broker copies a replica. A heartbeat does not carry the report, because it can be megabytes.
 async fn report(node: Arc<Node>, group: TaskGroup) {
     // A *relief* moves a replica out of a nearly full log directory. The first one waits, because a broker that has
-    // just started does not know yet which of its segments it can evict.
+    // just started does not know yet which local segments it can delete because the object store has them.
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
     // The controller's configuration file decides whether the balancer is on, and how soon a report is out of date. So
-    // both values come from its last response.
+    // both values come from its last response. Reliefs run only while `is_accepted` says that the balancer is on.
     let mut is_accepted = false;
     let mut requested_interval = None;
 
     loop {
+        // `may_be_enabled` also holds if only a controller's configuration file turns the balancer on.
         if !node.balancer.may_be_enabled(&node.cluster.image()) {
             // With the balancer off, its moves between this broker's log directories end too.
             node.broker().moves.cancel_for_balancer();
@@ -119,18 +122,21 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             if is_relief_due {
                 relieve_directories(&worker);
             }
-            // The report lists every replica.
+            // The closure selects the replicas that the report lists, here all.
             worker.load(&mut |_, _| true)
         });
 
+        // This concerns only the present round, whereas `is_accepted` outlasts a call that fails.
         let mut is_reported = false;
         if let Ok(load) = measured.await {
-            // Until the files of a move are deleted, their directory looks as full as before. So the next relief waits.
+            // Until the files of a move are deleted, their directory looks as full as before. So the next relief waits
+            // for the deletion delay, and additionally for as long as a report stays valid.
             if node.broker().moves.count() > 0 {
                 next_relief = now + settings.report_lifetime() + node.delete_delay();
             }
             let call = Call { broker: node.id, load: Some(load) };
             if let Ok(status) = node.call_balancer(call).await {
+                node.balancer.note_response(&status);
                 is_reported = status.is_enabled;
                 is_accepted = status.is_enabled;
                 requested_interval = status.report_interval_ms.map(Duration::from_millis);
@@ -196,6 +202,8 @@ fn relieve_directories(node: &Node) {
             sizes: replicas.iter().map(|replica| replica.size_on_disk()).collect(),
         },
     });
+    // `relieve` chooses a replica and its target directory, as indexes. It finds none unless a directory is nearly
+    // full.
     let Some(relocation) = directories::relieve(&described.collect::<Vec<_>>()) else { return };
     let partition = &replicas[relocation.from][relocation.replica];
     let code = moves::begin_for_balancer(&broker.moves, partition, relocation.to);

@@ -19,10 +19,12 @@ const MIN_STEP: Duration = Duration::from_millis(50);
 /// Until the file has a log's new recovery point, a recovery may have to read its whole active segment.
 const MAX_FILE_LAG: Duration = Duration::from_secs(1);
 
-/// Writes the checkpoints of one directory in each `interval`. With many busy logs, it spreads their fsyncs over the
-/// interval.
+/// Checkpoints the logs of one directory in each `interval`. A checkpoint fsyncs a log and raises its recovery point,
+/// the offset from which a recovery after a crash must read it. With many busy logs, the fsyncs are spread over the
+/// interval. `group` runs the blocking work.
 pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDirectory>, interval: Duration) {
-    // A step fails only if it panics; the next round tries again.
+    // A step checkpoints some logs, and with `writes_files` stores all recovery points in the directory's file. It logs
+    // its own errors, so the result is an error only after a panic. The next round then tries again.
     let step = |logs: Vec<Arc<Log>>, writes_files: bool| {
         let node = node.clone();
         let directory = directory.clone();
@@ -30,7 +32,8 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
     };
 
     loop {
-        // The first quarter shows which logs are busy.
+        // The previous round has fsynced all logs, so they get a quarter of the interval to show which are being
+        // written. The checkpoints take place in the rest, `span`.
         tasks::sleep(interval / 4).await;
         let began = tasks::now();
         let span = interval - interval / 4;
@@ -51,9 +54,11 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
         let mut written_at = began;
         while done < logs.len() {
             tasks::sleep(MIN_STEP.max(span / logs.len() as u32)).await;
-            // After a slow step, more logs are due, and they get more threads.
+            // After a slow step, more logs are due. `raise_recovery_points` uses more threads for more logs, and so
+            // catches up.
             let now = tasks::now();
-            // The share of the logs that is due equals the share of the span that has passed.
+            // The fraction of the logs that is due equals the fraction of the span that has passed. At least one more
+            // is due.
             let due = (((now - began).div_duration_f64(span) * logs.len() as f64) as usize).clamp(done + 1, logs.len());
 
             let writes_files = due == logs.len() || now - written_at >= MAX_FILE_LAG;
@@ -77,6 +82,7 @@ fn checkpoint(node: &Node, directory: &Arc<LogDirectory>, logs: &[Arc<Log>], wri
         return;
     }
     let raised = directory.raise_recovery_points(logs);
+    // A failed fsync does not skip the file, which still gets the recovery points that the other logs have reached.
     let written = if writes_files { directory.write_checkpoint(&logs_of(node, directory)) } else { Ok(()) };
     if let Err(error) = written.and(raised) {
         tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the recovery points");

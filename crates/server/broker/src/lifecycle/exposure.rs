@@ -2,13 +2,16 @@
 
 use config::{Listener, SecurityProtocol, Settings};
 
-/// Returns the risk and its remedy; `None` if there is no risk beyond what the listener's protocol implies.
+/// The risk of a listener and its remedy, as the text of a warning. Returns `None` if the listener has TLS, and either
+/// authenticates its clients or leaves the rights of anonymous ones to explicit ACLs.
 pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static str> {
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
+    // `None` stands for no SASL mechanism: the key has at most the listener's prefix.
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
     let has_mechanism = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|item| item == mechanism);
     let is_anonymous_super_user =
         settings.get_str("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
+    // A client that does not authenticate is `User:ANONYMOUS`. This is true if that principal needs no ACL.
     let allows_anonymous =
         !has_authorizer || is_anonymous_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
 

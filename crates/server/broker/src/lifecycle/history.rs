@@ -7,6 +7,7 @@
 //! A *gap* is an entry that marks missing changes. A *service* is a process beside the brokers, such as the Schema
 //! Registry, that reports its callers' changes.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,8 +57,8 @@ pub(super) async fn prepare(node: &Arc<Node>, group: &TaskGroup) {
     }
 }
 
-/// Appends the queue to the topic for as long as the node runs. A change leaves the queue only after its write has
-/// succeeded.
+/// Appends this node's in-memory queue of changes to the topic for as long as the node runs. A change leaves the queue
+/// only after its write has succeeded, so a write that times out can cause a duplicate.
 pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
     let changes = &node.activity.changes;
     // A node that runs without the history records nothing, so an existing history needs a gap for this time.
@@ -66,21 +67,26 @@ pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
             let worker = node.clone();
             let _ = group.blocking(move || leave_gap(&worker)).await;
         }
+        // The task starts once the history is turned on, or the queue has a change (`wait`). That can come from a
+        // request that began while the history was on.
         tokio::select! {
             biased;
             () = changes.wait(&node.clock) => {}
             _ = node.cluster.wait_for(|_| is_enabled(&node)) => {}
         }
     }
-    // This does nothing if `prepare` has already taken the file over.
+    // This queues what the previous process has left in the file, unless `prepare` has already done so.
     let worker = node.clone();
     let _ = group.blocking(move || take_over_file(&worker)).await;
 
     let brokers = BrokerClient::new(node.peers.clone(), node.cluster.clone(), &node.settings);
+    // A condition is a problem that the node reports to the operator. `retry` raises and clears the one for these
+    // writes.
     let mut retry = node.conditions.retry(BACKOFF);
     let mut has_checked_topic = false;
     let mut failing_since = None;
     loop {
+        // This returns as soon as the queue has a change.
         changes.wait(&node.clock).await;
         let oldest = changes.oldest(BATCH_BYTES);
         let started = failing_since.unwrap_or_else(tasks::now);
@@ -88,20 +94,23 @@ pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
 
         let has_failed = !matches!(appended, Some(Ok(())));
         failing_since = has_failed.then_some(started);
+        // Responses to readers of the history carry this flag, as a warning that recent changes are missing.
         changes.is_stalled.store(has_failed && tasks::now() >= started + STALLED_AFTER, Ordering::Relaxed);
 
         match appended.unwrap_or_else(|| Err(format!("{CHANGE_HISTORY} did not take the changes in time"))) {
             Ok(()) => {
                 changes.remove(oldest.len());
                 retry.succeeded();
-                // Once the topic is known to exist, the configuration from an earlier version is updated.
+                // The topic exists now. If it has the size limit that an earlier version set, `upgrade` removes that
+                // and protects the topic. It returns false if it must be called again.
                 if !has_checked_topic {
                     has_checked_topic = tasks::timeout(TIMEOUT, history_topic::upgrade(&node)).await == Some(true);
                 }
             }
             // `passing` raises the condition only if the failures last, and returns the backoff.
             Err(cause) if is_enabled(&node) => tasks::sleep(retry.passing(HISTORY_STALLED.because(cause))).await,
-            // The history has been turned off. The changes wait in case it returns, and need no operator's attention.
+            // The history has been turned off. The changes wait in case it returns. They need no operator's attention,
+            // so `succeeded` clears the condition.
             Err(_) => {
                 retry.succeeded();
                 tasks::sleep(TIMEOUT).await;
@@ -141,6 +150,8 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
     };
     match code {
         ErrorCode::None => Ok(()),
+        // The leader returns INVALID_TOPIC_EXCEPTION for this internal topic if it does not take the producer for a
+        // node.
         ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException => {
             Err(format!("this node's principal needs ClusterAction, and Write on the topic {CHANGE_HISTORY}"))
         }
@@ -155,6 +166,7 @@ async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
     };
     // As for a coordinator's batch, sequence numbers are not checked. The version matters only for transaction markers.
     let origin = Origin::Coordinator { transaction_version: 0 };
+    // A term is one leadership of the partition. `None` lets the batch go into whichever is current.
     let any_term = None;
     let no_verification_guard = None;
     match partition.append_own(any_term, batch, origin, no_verification_guard) {
@@ -196,8 +208,18 @@ fn take_over_file(node: &Node) {
     let crash =
         format!("node {} crashed or ran without the history, so changes before this time may be missing", node.id);
 
+    let read = disk.read_bounded(&path, MAX_FILE_BYTES);
+    // The file is overwritten below, so the changes in an unreadable one are lost.
+    if let Err(error) = &read
+        && error.kind() != ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot read a file, so the history will show a gap");
+        let cause = format!("node {} could not read {FILE}, so changes before this time may be missing", node.id);
+        node.activity.changes.restore(Change::gap(&cause, now_ms));
+    }
+
     // A gap is an empty line. An empty file is also what a power failure can leave of any other.
-    if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
+    if let Ok(content) = read {
         for line in content.split(|byte| *byte == b'\n') {
             // Such a line is a running instance of a service. Its timeout starts again now.
             if let Ok((id, service, sequence)) = serde_json::from_slice(line) {
@@ -254,7 +276,8 @@ pub(super) fn close(node: &Node) {
     let mut rest = changes.oldest(usize::MAX);
     let image = node.cluster.image();
     let others = image.brokers().values().filter(|broker| broker.id != node.id && broker.is_active());
-    // The next process must watch the services whose crash no other broker would notice.
+    // The next process must watch the services whose crash no other broker would notice. A broker that registered after
+    // a service's last heartbeat has not heard of it, so the lowest broker epoch decides.
     for instance in changes.heard_only_here(others.map(|other| other.epoch).min()) {
         rest.push(serde_json::to_vec(&instance).expect("an instance has only numbers and text"));
     }

@@ -1,4 +1,4 @@
-//! Creates `__vltava_history`, and gives one of an earlier version today's configuration.
+//! Creates `__vltava_history`, and updates its configuration if an earlier version has created it.
 
 use broker_state::node::Node;
 use controller_client::controller_link::Routed;
@@ -10,7 +10,7 @@ use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use crate::api::topics::auto_create;
 
-/// With this limit, one user could push out the entries of all.
+/// The `retention.bytes` that earlier versions have set. With this limit, one user could push out the entries of all.
 const EARLIER_RETENTION_BYTES: &str = "268435456";
 
 /// Creates the topic unless it exists, and returns when this node's metadata has it.
@@ -64,6 +64,7 @@ pub(super) async fn upgrade(node: &Node) -> bool {
 /// Sets configs of the history's topic through the active controller.
 async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorCode> {
     let resource = ConfigResource::topic(CHANGE_HISTORY);
+    // The default operation of a `Config` is SET.
     let config =
         |&(name, value): &(&str, &str)| Config { name: name.into(), value: Some(value.into()), ..Config::default() };
     let altered = Resource {
@@ -74,6 +75,8 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![altered], ..Default::default() };
     let is_not_controller = |response: &IncrementalAlterConfigsResponse| code_of(response) == ErrorCode::NotController;
+    // `send` returns a response only if the active controller is another node. The closure tells it which responses
+    // come from a controller that is not the active one.
     if let Routed::Response(response) = node.controller.send(&request, is_not_controller).await? {
         return Some(code_of(&response)).filter(|code| !code.is_none()).map_or(Ok(()), Err);
     }
@@ -86,7 +89,9 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
     };
     let resources = vec![ResourceChanges { resource, changes: configs.iter().map(change).collect() }];
     let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { resources, validate_only: false });
+    // The command comes from no client's request, so it holds no part of the memory budget for requests.
     let no_memory_permit = None;
+    // The ignored value is the metadata offset at which the change has taken effect.
     let (Answer::IncrementalAlterConfigs(mut results), _) = node.controller.ask_here(command, no_memory_permit).await?
     else {
         return Err(ErrorCode::UnknownServerError);

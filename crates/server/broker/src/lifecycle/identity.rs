@@ -27,6 +27,8 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
     let paths = directories(settings);
     let survey = survey(disk, settings, |path| LogDirectory::identity(disk, path))?;
     if survey.would_be_formatted(*formats_itself)? {
+        // `initial_format` can give the cluster id or the voters. By default, this node is the only voter of a new
+        // cluster.
         let format = initial_format.clone().unwrap_or_else(|| {
             let cluster_id = Uuid::from_random(options.random.next_16()).to_string();
             Format { cluster_id, standalone: true, ..Format::default() }
@@ -79,7 +81,8 @@ pub(super) fn survey(
                 continue;
             }
             Err(error) => {
-                // `take` returns the error if the node can start without this directory, and fails otherwise.
+                // `take` hands the error back if the node can start without this directory: its disk has failed, it
+                // does not have the metadata log, and another directory remains. Otherwise `take` fails.
                 survey.failed.push((path.clone(), failures.take(path, error)?));
                 continue;
             }
@@ -95,7 +98,8 @@ pub(super) fn survey(
         }
     }
 
-    // A node that is only a broker can always fetch the metadata log again.
+    // Only a controller is checked for a lost metadata log, because a node that is only a broker can always fetch it
+    // again.
     if settings.is_controller()
         && let Err(error) = check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)
     {

@@ -24,6 +24,7 @@ const MAX_POSITIONS: usize = 1_000_000;
 
 /// A group in one topic.
 struct Reader {
+    /// The group's id and the topic's id.
     key: Key,
     is_share: bool,
     members: usize,
@@ -35,7 +36,7 @@ struct Position {
     partition: i32,
     /// The committed offset, or a share group's start offset; `None` if that is unknown.
     offset: Option<Offset>,
-    /// The records behind a share group's start offset that are finished.
+    /// The number of records from a share group's start offset on that are already finished.
     complete_count: i32,
     /// A member owns the partition and has no committed offset there, so the lag counts from the log start.
     is_uncommitted: bool,
@@ -44,6 +45,7 @@ struct Position {
 /// For each group and partition without a committed offset: the earliest time at which it may have been assigned.
 type Assignments = BTreeMap<(Key, i32), TimestampMs>;
 
+/// Takes samples as long as the node runs. `group` runs the blocking work, and is unrelated to consumer groups.
 pub(super) async fn run(node: Arc<Node>, group: TaskGroup) {
     let assigned = Arc::new(Mutex::new(Assignments::new()));
     loop {
@@ -103,6 +105,8 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
 fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
     let image = node.cluster.image();
     let coordinators = &node.broker().groups;
+    // Without `__consumer_offsets`, there are no groups. With it, the hash of a group's id modulo its number of
+    // partitions selects the group's coordinator.
     let Some(partitions) = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
         return (Vec::new(), 0);
     };
@@ -118,6 +122,7 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
         // `ledger` is the coordinator's replicated state, and `soft` its in-memory state. A group whose coordinator is
         // not loaded here is skipped.
         coordinators.look_at(id, partitions, |ledger, soft| {
+            // This is `None` for a group that was removed after its id was listed.
             let (_, members) = ledger.overview(soft, id)?;
             let mut topics: BTreeMap<Uuid, BTreeMap<i32, Position>> = BTreeMap::new();
             // The first position of a partition stays, so a committed offset takes precedence over an assignment.
@@ -127,6 +132,7 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
             };
 
             for (topic, partition, committed) in ledger.committed_offsets(soft, id) {
+                // A negative offset is no position in the log, and a deleted topic has no lag.
                 if let Some(topic) = image.topic(topic).filter(|_| committed.offset >= 0) {
                     let is_uncommitted = false;
                     add(topic.id, partition, Some(committed.offset), is_uncommitted);
@@ -140,7 +146,8 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
                 }
             }
 
-            // A share group's offsets are at the share coordinators. `add_share_offsets` fills them in.
+            // A share group's offsets are at the share coordinators, for the partitions that they have initialized.
+            // `add_share_offsets` fills them in.
             let share_group = ledger.share_group(id);
             for (topic, numbers) in share_group.iter().flat_map(|group| group.initialized().iter()) {
                 if image.topic_by_id(*topic).is_some() {
@@ -229,12 +236,15 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
     let mut sum = Progress { is_share: reader.is_share, members: reader.members, ..Progress::default() };
 
     for position in &reader.positions {
+        // There is no backlog if the offset is unknown, or if the partition's leader has never responded.
         let backlog = position.offset.and_then(|offset| backlogs.behind((reader.key.1, position.partition), offset));
         let Some((offset, backlog)) = position.offset.zip(backlog) else {
             sum.is_incomplete = true;
             continue;
         };
 
+        // Without a committed offset, `offset` is only a placeholder, and the group counts as being at the oldest
+        // record.
         let offset = if position.is_uncommitted { backlog.offsets.start } else { offset };
         let finished = offset.saturating_add(position.complete_count.into());
         // Records before the oldest unread one, such as those that retention has deleted, are no lag.
@@ -258,7 +268,8 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
         }
     }
 
-    // Otherwise the consumer may have started at the log's end, and only looks behind because it has committed nothing.
+    // A group is behind when a record has waited for `BEHIND_MS`. If only the uncertain backlogs are that old, the
+    // consumer may have started at the log's end. It then only looks behind because it has committed nothing.
     sum.predates_assignment = sum.age_ms >= GroupLag::BEHIND_MS && certain_age_ms < GroupLag::BEHIND_MS;
     sum
 }

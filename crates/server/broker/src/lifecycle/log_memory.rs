@@ -7,8 +7,8 @@ use broker_state::node::Node;
 use replica_manager::partition::Partition;
 use storage::{Log, LogAccounts, ProducerPressure, StorageError};
 
-/// By default, clients give up on a batch after two to five minutes. A batch that is retried after more than this time
-/// would be written twice.
+/// How long a producer must be silent before it may expire early. A batch that is retried after this time would be
+/// written twice, but by default clients give up on a batch after two to five minutes.
 const SILENT_MS: i64 = 60 * 60 * 1000;
 
 /// Expires idle producers early where memory gets short, so that new ones need not be rejected.
@@ -20,14 +20,16 @@ pub(crate) fn forget_producers(node: &Node) {
 /// state. A follower may become the leader, and should then know every producer that the old leader knew. So followers
 /// expire producers early only if their topic would otherwise reject new ones on this broker.
 pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Partition>>) {
+    // If memory is ample, no topic is close to its limit, and the partitions need not even be listed.
     if memory.has_ample_producer_memory() {
         return;
     }
 
-    // The pressure says how close a topic is to its own limit. It is `High` above three quarters, and `Full` at the
-    // limit.
+    // Each topic has its own limit for producer state. Its pressure is `Normal` up to three quarters of that limit,
+    // `High` above that, and `Full` at the limit.
     let expire = |mut partitions: Vec<Arc<Partition>>, min_pressure: ProducerPressure| {
-        // Chosen first, so that all partitions of a topic expire and it does not stay just below its limit.
+        // All partitions are chosen before any expires its producers. Otherwise the first ones would lower the topic's
+        // pressure, the others would be skipped, and the topic would stay just below the threshold.
         partitions.retain(|partition| partition.log().options().memory.producer_pressure() >= min_pressure);
         for partition in partitions.iter() {
             partition.log().expire_producers_after(SILENT_MS);
@@ -35,7 +37,8 @@ pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Part
     };
 
     let (leaders, followers) = partitions().into_iter().partition(|partition| partition.is_leader());
-    // If the memory is low although each topic is well below its limit, all leaders expire their producers.
+    // Many topics that are each well below their limit can together use up the node's memory. Then the leaders of all
+    // topics expire their producers, since every pressure is at least `Normal`.
     let is_short = memory.is_short_of_producer_memory();
     expire(leaders, if is_short { ProducerPressure::Normal } else { ProducerPressure::High });
     expire(followers, ProducerPressure::Full);

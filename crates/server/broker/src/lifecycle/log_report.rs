@@ -31,10 +31,12 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
 
     for (key, is_unconfirmed) in replicas {
         let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
+        // `is_electable` means that the controller trusts this replica to have all committed records.
         let is_confirmed =
             !is_unconfirmed && registration.is_some_and(|registration| is_electable(registration, node.id));
         let completeness = if is_confirmed { Completeness::Complete } else { inherited_completeness };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
+        // `missing` says whether the log lacks its first segments or some in the middle.
         report.incomplete.extend(remains(node, &image, key).map(|remains| (key, remains.missing())));
         report.deletions.extend(deleted_epoch(node, key).map(|epoch| (key, epoch)));
     }
@@ -46,8 +48,8 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
 fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option<Remains> {
     let topic = image.topic_by_id(topic_id)?;
     let registration = topic.partitions.get(&number)?;
-    // This node's publisher recognises the election by the end of the directory assignment LOST, so it must have seen
-    // that.
+    // An incomplete replica is assigned to the directory LOST. This node's publisher recognizes the election by the end
+    // of that assignment, so it must have seen the assignment first.
     if registration.directory_of(node.id) != Some(Uuid::DIRECTORY_LOST) {
         return None;
     }
@@ -63,8 +65,9 @@ fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
     start.deletion.filter(|deletion| deletion.offset == start.offset).map(|deletion| deletion.epoch)
 }
 
-/// Describes this broker's log of a partition without a leader. `None` if the replica's role has changed since the
-/// image.
+/// Describes this broker's log of a partition without a leader. `None` if the partition is gone or has a leader, if the
+/// replica's role has changed since the image, or if the log's leader epochs cannot be read.
+/// `completeness` is how far the election may trust the log to have all its records, unless this finds a defect in it.
 fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
     let topic = image.topic_by_id(key.0)?;
     let number = key.1;
@@ -80,6 +83,7 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         end_offset: 0,
         completeness,
     };
+    // An incomplete log lacks segments. It counts as `Unreadable`, like a corrupt one, but its end is known.
     let incomplete =
         |IncompleteEnd { start_offset, last_epoch, last_epoch_start, offset, high_watermark }| ReportedLog {
             last_epoch,
@@ -96,7 +100,8 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         if let Some(end) = directories.incomplete_end(&topic.name, number) {
             return Some(incomplete(end));
         }
-        // Records may exist in a corrupt log, in an old log that was set aside, or in a failed directory.
+        // Records may exist in a corrupt log, in an old log that was set aside (`replaced`), or in a failed directory.
+        // An `Unreadable` log has an unknown end, whereas a `Doubtful` one is empty here and may have lost records.
         let may_exist = directories.is_damaged(&topic.name, number)
             || directories.replaced.may_exceed(&topic.name, number, 0)
             || directories.iter().any(|directory| directory.is_offline());
@@ -106,13 +111,16 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     if directories.at(replica.directory())?.failure().is_some() {
         return Some(without_log(Completeness::Unreadable));
     }
+    // The replica was opened without its first segments.
     if let Some(remains) = directories.remains_of_open(&replica, registration, node.id) {
         // The end offset is final only once the replica has stopped following in this leader epoch.
         return (replica.current_leader() == (NO_NODE, leader_epoch)).then(|| incomplete(remains.end));
     }
 
+    // This is the position from which the replica would fetch, so `fetch_offset` is its log end offset.
     let position = replica.position(leader_epoch);
-    // The leader was lost before this replica had fetched any of its old log's records.
+    // An incomplete log was set aside, and the leader was lost before this replica had fetched anything in its place.
+    // So that old log is reported, unless the controller trusts this replica to have all committed records.
     if let Some(end) = directories.incomplete_end(&topic.name, number)
         && position.fetch_offset == 0
         && !is_electable(registration, node.id)
@@ -124,8 +132,8 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
     // A log with a hole must lose against a whole one that is as long.
     let completeness = if replica.is_damaged() { Completeness::Doubtful } else { completeness };
-    // The start of the last epoch matters only if that epoch has no committed record, and looking it up can read a
-    // file. It is -1 if it is not reported.
+    // The election uses the start of the last epoch only if it is at or above the high watermark. Looking it up can
+    // read a file, so a log that is committed to its end reports -1 instead.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
         true => replica.log().epoch_starts().ok()?.last().map_or(-1, |epoch| epoch.start_offset),
         false => -1,

@@ -46,7 +46,8 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         controller_id: node.id,
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        // Private features tell the other nodes what this one can do beyond Apache Kafka.
+        // Private features tell the other nodes what this one can do beyond Apache Kafka. `file_feature` tells the
+        // brokers what this controller's configuration file says about the balancer.
         features: node
             .cluster
             .supported_features()
@@ -105,6 +106,7 @@ pub(super) fn registration(
     let validates = node.broker().schemas.has_registry().then(|| private_features::range(schemas::FEATURE));
     let private = [LogReport::feature(), balancer_feature()].into_iter().chain(fitness).chain(groups).chain(validates);
 
+    // `ids_where` then returns the online directories.
     let offline = false;
     RegisterBroker {
         broker_id: node.id,
@@ -120,7 +122,7 @@ pub(super) fn registration(
     }
 }
 
-/// Could the controller elect a replica whose log directory, log or segments this broker no longer has? An
+/// Whether the controller could elect a replica whose log directory, log or segments this broker no longer has. An
 /// unclean registration ends that, so that the replica can be fetched again.
 fn lacks_replicas(node: &Node) -> bool {
     let image = node.cluster.image();
@@ -139,8 +141,9 @@ fn lacks_replicas(node: &Node) -> bool {
         || replaced.any(|partition| partition.replicas.len() > 1 && is_electable(partition, node.id))
 }
 
-/// Registers the broker, and stores its epoch.
-/// The *predecessor* is the previous process that was registered with this broker's id.
+/// Registers the broker with the active controller, and stores its epoch. It retries until that succeeds or is rejected
+/// for good. The *predecessor* is the previous process that was registered with this broker's id. Each process has its
+/// own incarnation id.
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
     let mut duplicate_until = None;
     let mut controller = node.kraft.active().get();
@@ -148,14 +151,17 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
 
     loop {
-        // After a lost response, the image can hold this process's own registration.
+        // After a lost response, the metadata image can hold this process's own registration. The predecessor from the
+        // earlier attempt then stays.
         let known = node.cluster.image().broker(node.id).cloned();
         predecessor = known.filter(|broker| broker.incarnation_id != node.incarnation_id).or(predecessor);
         let known_epoch = predecessor.as_ref().map_or(-1, |broker| broker.epoch);
-        // If replicas are missing, the predecessor's files prove nothing, and the logs count as doubtful.
+        // `inherited` determines how complete the logs are that the predecessor has left: `Complete` after a clean
+        // shutdown, `Intact` if it was killed but its files pass their checks, and otherwise `Doubtful`. If replicas
+        // are missing, its files prove nothing, so it is not passed.
         let trusted = predecessor.as_deref().filter(|_| !lacks_replicas(node));
         let inherited = run_record::inherited(node, registration, trusted);
-        // Intact logs have all records although the predecessor did not shut down cleanly.
+        // Both commands register the broker in place of the registration with `known_epoch`.
         let command = match inherited.completeness {
             Completeness::Intact => Command::ReplaceIntactBroker(registration.clone(), known_epoch),
             _ => Command::ReplaceBroker(registration.clone(), known_epoch),
@@ -166,12 +172,14 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::StaleBrokerEpoch => {}
             Answer::RegisterBroker(Ok(epoch)) => {
                 let replaced = predecessor.as_ref().map(|broker| broker.incarnation_id);
+                // `previous_broker_epoch` is the epoch that a clean shutdown has recorded, or -1.
                 let was_clean = registration.previous_broker_epoch == known_epoch;
-                // After a crash, the record of the topics' users and the history of changes may lack their last
-                // entries.
+                // The broker keeps a record of the clients that use each topic, and a history of administrative
+                // changes. After a crash, both may lack their last entries, so they learn how the predecessor ended.
                 node.activity.topic_users.check_predecessor(replaced, was_clean, &node.cluster, node.clock.now_ms());
                 node.activity.changes.follows_crash.store(replaced.is_some() && !was_clean, Ordering::Relaxed);
-                // An election of the best log needs to know how complete the logs were at this start.
+                // If no ISR member is left, the controller elects the replica with the best log (KIP-966). This
+                // broker's reports for that need to know how complete the logs were at this start.
                 node.directories.log_reports.set_inherited(inherited);
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());
@@ -306,6 +314,8 @@ async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), St
             "another process has registered with node.id {}: give each node its own node.id and its own directories",
             node.id
         )),
+        // The broker has been unregistered. It keeps running without registering again, and reports that to the
+        // operator.
         (ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered, None) => {
             raiser.set([BROKER_UNREGISTERED.because(code)]);
             tasks::sleep(tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms"))).await;

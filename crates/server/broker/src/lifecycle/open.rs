@@ -41,7 +41,8 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
         let opened = LogDirectory::open(disk, path, &identity.cluster_id, settings.node_id(), clock.clone());
         all.push(Arc::new(match opened {
             Ok(directory) => directory,
-            // `take` fails if the node cannot start without this directory.
+            // `take` lets the node start with this directory offline. It fails if the directory has the metadata log or
+            // is the last one for topics, or if the error is no disk failure.
             Err(error) => LogDirectory::offline(disk, path, clock, &failures.take(path, error)?),
         }));
     }
@@ -49,7 +50,8 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     let is_topic_path =
         |path: &Path| settings.is_broker() && settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
     let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
-    // Rejects a copy of a directory before recovery sets its logs aside as duplicates.
+    // This fails if two directories have the same id, so that one is a copy of the other. It must come before the
+    // copy's logs are treated as duplicates below.
     storage::LogDirectories::new(for_topics.clone())?;
 
     let metadata_options = Arc::new(metadata_log_options(settings));
@@ -62,19 +64,20 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
         .find(|directory| directory.path() == metadata_path)
         .cloned()
         .ok_or_else(|| StartError::Configuration("metadata.log.dir is not among the log directories".to_owned()))?;
-    // An interrupted move can leave a partition in two directories. One log is used, and the other is set aside.
+    // An interrupted move can leave a partition in two directories. The most recent log is used, and the other renamed.
     let resolve =
         |found: &mut Found| resolve_duplicates(found).map_err(|error| StartError::Metadata(error.to_string()));
     resolve(&mut found)?;
     let metadata_log = metadata_log(&found, &metadata_directory, metadata_options);
 
-    // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
+    // A clean shutdown leaves a marker file with the broker epoch. Only the directories of topics count, because Apache
+    // Kafka writes none into a separate metadata directory.
     found.retain(|(directory, _)| is_topic_path(directory.path()));
-    // The marker of a clean shutdown has the broker epoch at that time.
     let marks: Vec<Option<i64>> = found.iter().map(|(_, loaded)| loaded.clean_broker_epoch).collect();
     let clean_broker_epoch = common_epoch(&marks, for_topics.len());
 
-    // Logs without a topic id get theirs back. Such a log can then turn out to be the duplicate of one without records.
+    // A log without a topic id gets the one that its name has in the local metadata log. It can then turn out to be the
+    // duplicate of a log without records. The result is true if any log lacked its id.
     if topic_ids::restore(&mut found, &metadata_directory, &metadata_log, settings.node_id())? {
         resolve(&mut found)?;
     }
@@ -133,6 +136,7 @@ fn load(
     metadata_options: &Arc<LogOptions>,
     failures: &mut Failures,
 ) -> Result<Found, StartError> {
+    // These options are only for the load, because the topics' configs are not known before the metadata is.
     let topic_options = Arc::new(LogOptions::default());
     let options_of = |name: &TopicPartition| {
         if &*name.topic == CLUSTER_METADATA { metadata_options.clone() } else { topic_options.clone() }
@@ -155,6 +159,7 @@ fn load(
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
             Ok(loaded) => {
+                // The journal lets one fsync make the appends to many logs of the directory durable.
                 directory.enable_journal(settings.get_long(key!("vltava.log.journal.bytes")) as u64);
                 found.push((directory.clone(), loaded));
             }

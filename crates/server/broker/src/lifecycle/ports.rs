@@ -34,6 +34,7 @@ fn host_to_bind<'a>(settings: &Settings, host: &'a str, port: u16) -> &'a str {
     // With port 0, each listener gets a port of its own.
     let is_shared = port != 0
         && settings.listeners().all.iter().any(|listener| listener.port == port && listener.host.contains(':'));
+    // `Port::IPV4_ONLY` is a special host that binds all IPv4 addresses and no IPv6 address.
     if is_shared && host == "0.0.0.0" { Port::IPV4_ONLY } else { host }
 }
 
@@ -70,9 +71,11 @@ pub(super) fn ending_certificates(listener_security: &[Arc<ListenerSecurity>], n
         .collect()
 }
 
-/// The limits of a listener's connections, from the settings and the node's memory budgets.
+/// The limits of a listener's connections. All listeners share the node's budgets in `memory`: for the requests of
+/// unauthenticated connections, for other requests, for unsent responses, and for the connections themselves.
 fn limits(settings: &Settings, memory: &Memory) -> Limits {
     let count = |name: &str| usize::try_from(settings.get_int(name)).unwrap_or(0).max(1);
+    // `None` leaves the size to the operating system, which is what -1 means in Kafka.
     let buffer = |name: &str| usize::try_from(settings.get_int(name)).ok().filter(|&bytes| bytes > 0);
     let idle = settings.get_long(key!("connections.max.idle.ms"));
     Limits {
@@ -82,6 +85,8 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
             timeout: Duration::from_millis(count(key!("vltava.unauthenticated.timeout.ms")) as u64),
             budget: memory.unauthenticated.clone(),
         },
+        // A connection reads no further request while it has this many requests in flight, or this many unsent response
+        // bytes.
         pipeline: count(key!("vltava.connection.pipeline")),
         outbox_bytes: count(key!("vltava.connection.answer.bytes")),
         // A negative value turns the idle timeout off.

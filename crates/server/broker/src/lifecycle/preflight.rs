@@ -11,11 +11,11 @@ use storage::{DirectoryError, LogDirectory};
 use super::StartError;
 use super::identity::Identity;
 
-/// Checks the owner of every directory and the metadata log. Returns the bootstrap records.
-/// Those are the records with which formatting has set up a new cluster's metadata.
+/// Checks that each of the node's directories is formatted for this cluster and node id, and checks the metadata log.
+/// Returns the bootstrap records, with which formatting has set up a new cluster's metadata.
 pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Result<Bootstrap, StartError> {
     for path in &identity.paths {
-        // The node may start without a failed directory.
+        // The node may start without a directory that has failed, as on a broken disk. Any other error stops the start.
         if let Err(error) = LogDirectory::check_owner(disk, path, &identity.cluster_id, settings.node_id())
             && !error.is_failure()
         {
@@ -23,6 +23,8 @@ pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Re
         }
     }
     let metadata = Path::new(settings.metadata_log_dir());
+    // `kraft::inspect` checks the metadata and returns the bootstrap records. `LogDirectory::inspect` runs only to
+    // explain its failure.
     kraft::inspect(disk, metadata).map_err(|reason| match LogDirectory::inspect(disk, metadata, settings.node_id()) {
         // Another process was writing the files, so its lock is the real cause.
         Err(error @ DirectoryError::Locked(_)) => error.into(),

@@ -67,10 +67,13 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     let disk = &options.disk;
     // This rejects a configuration that needs an unsupported feature.
     check_served(settings)?;
+    // This loads the security settings of each listener, and fails if they are invalid.
     let listener_security = listener_security(&Arc::new(settings.clone()), disk)?;
+    // For a port that is in use, `try_listeners` tries the listener's host with any free port.
     let opened = try_listeners(settings, in_use).await?;
 
     let mut warnings = Vec::new();
+    // There is no port if metrics are off, or if the default port is in use, which is only a warning.
     let metrics = match open_metrics(options, &mut warnings).await {
         Ok(port) => port.and_then(|port| port.address().ok()),
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
@@ -83,15 +86,20 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     let survey = survey_beside(options, in_use)?;
     // Only the error matters here: it names a directory that the operator must format.
     survey.would_be_formatted(options.formats_itself)?;
-    // The metadata log may store values that override those of the configuration file.
+    // `stored` has the dynamic broker configuration from the metadata log. Each key of the configuration file that it
+    // overrides gets a warning.
     let (_, stored) =
         kraft::inspect_configs(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
     warnings.extend(LiveConfig::of(&stored, settings.node_id()).layers(settings).overridden_keys());
 
     let listeners: Vec<_> = opened.iter().map(|(listener, address)| (listener.name().to_owned(), *address)).collect();
+    // An exposure is an insecure port that other machines can reach.
     warnings.extend(exposures(settings, &listeners));
+    // These are the certificates that have expired, or will soon.
     warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
     warnings.extend(survey.failed.iter().map(|(path, error)| format!("{} would be offline: {error}", path.display())));
+    // These warnings name the advertised hosts that do not resolve here. With
+    // `vltava.advertised.listeners.verify=true`, an unknown name is an error.
     warnings.extend(advertised::verify(settings).await?);
 
     let found = directories(settings).into_iter().map(|path| {

@@ -45,6 +45,7 @@ pub struct Process {
     heartbeats: TaskGroup,
     /// Complete when the driver and the publisher have ended.
     loops: [oneshot::Receiver<()>; 2],
+    /// The broker epoch of the last clean shutdown, or -1.
     clean_broker_epoch: i64,
 }
 
@@ -67,6 +68,7 @@ impl Process {
         listeners.open(&node, Role::Controller);
         let process = Process { node, background, heartbeats: TaskGroup::default(), loops, clean_broker_epoch };
 
+        // `quorum_wait::watch` returns only if the node cannot join its quorum.
         let joined = tokio::select! {
             biased;
             reason = process.node.failure() => Some(Err(StartError::Metadata(reason))),
@@ -89,25 +91,28 @@ impl Process {
     }
 
     /// Waits for the metadata, and registers this node in each of its roles. A broker is unfenced when this returns.
+    /// `addresses` has the name and the bound address of each listener.
     async fn join(&self, addresses: &[(String, SocketAddr)]) -> Result<(), String> {
         let node = &self.node;
         // The node waits for the first metadata record, because it would otherwise hold its registration while it
         // catches up.
         node.cluster.reached(0).await;
+        // A controller fails here if its `controller.quorum.voters` differs from the active controller's voters.
         voter_list::check(node).await?;
         if node.settings.is_controller() {
             membership::register_controller(node).await?;
         }
 
-        // `vltava-boot` lets the next start distinguish corruption from a torn write. A broker writes it in
-        // `keep_recorded`. Blocking work fails only if it panics, and the start continues then.
+        // The file `vltava-boot` identifies the machine's current boot, which lets the next start distinguish
+        // corruption from a torn write. A broker writes it in `keep_recorded`, below. `blocking` fails only if the work
+        // panics, and the start continues then.
         if node.broker.is_none() {
             let worker = node.clone();
             let _ = self.background.blocking(move || run_record::record_boot(&worker)).await;
         }
         if node.broker.is_some() {
-            // The record of the topics' users must name this process before it registers, or the next start distrusts
-            // it.
+            // `topic_users` tracks the writers and readers of each topic in a file. The next process trusts that file
+            // only if it has the incarnation id of the last registration, so the id is written before this one.
             let worker = node.clone();
             let _ =
                 self.background.blocking(move || worker.activity.topic_users.begin_run(worker.incarnation_id)).await;
@@ -115,7 +120,8 @@ impl Process {
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;
 
-            // This keeps `vltava-run` current, from which the next process learns how complete its logs are.
+            // This task keeps the file `vltava-run` current, from which the next process learns how complete its logs
+            // are.
             self.background.spawn(run_record::keep_recorded(node.clone(), self.background.clone()));
             self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
@@ -123,12 +129,14 @@ impl Process {
                 .wait_for(|image| image.broker(node.id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced))
                 .await;
 
-            // A client may plan moves before the first survey, and must know which directories share a file system.
+            // The periodic survey of the disks has not run yet. But a client may already plan replica moves, for which
+            // it must know which log directories share a file system.
             let worker = node.clone();
             let _ = self.background.blocking(move || crate::survey::measure_disks(&worker)).await;
         }
 
-        // This makes sure that a crash of this process leaves a gap in the history of administrative changes.
+        // The node queues administrative changes in memory for the history topic, so a crash can lose some. This
+        // prepares a file from which the next process marks such a crash as a gap in that history.
         history::prepare(node, &self.background).await;
         Ok(())
     }
@@ -169,6 +177,7 @@ impl Process {
         }
 
         history::flush(node).await;
+        // These are the moves of replicas between this broker's log directories.
         broker.moves.stop().await;
         // The WAL is the diskless topics' log in the object store. The flush brings the bucket up to date.
         if let Some(wal) = broker.wal.as_ref().filter(|_| node.cluster.image().is_active(node.id)) {
@@ -184,6 +193,7 @@ impl Process {
                 // No leadership can move, but the fencing lets the next process register at once.
                 false => membership::controlled_shutdown(node).await,
                 true if node.settings.get_bool("controlled.shutdown.enable") => hand_over(node, broker).await,
+                // Without a controlled shutdown, the controller has to detect that this broker has gone.
                 true => {}
             }
         }
@@ -244,7 +254,8 @@ fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
     node.directories.remove_waiting();
     let threads = node.settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
     let grouped = node.directories.grouped(&node.all_partitions());
-    // After a directory is closed, `record_stop` writes what the next process must know about fenced brokers.
+    // Closing a directory removes `vltava-run`. `record_stop` then writes the fenced brokers for which an election need
+    // not wait, so that the next process knows them.
     let closed = grouped.iter().map(|(directory, logs)| {
         let closed = directory.close(logs, broker_epoch, threads);
         closed

@@ -12,13 +12,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST_REPORT: Duration = Duration::from_secs(3);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Returns only if the node cannot join its quorum, with the cause and the remedy.
+/// Logs what a starting node is waiting for. Returns only if the node cannot join its quorum, with the cause and the
+/// remedy. The caller runs this beside the join, and drops it when the join ends.
 pub(super) async fn watch(node: &Node) -> String {
     let mut next_report = tasks::now() + FIRST_REPORT;
     loop {
         tasks::sleep(CHECK_INTERVAL).await;
         // A contact is the result of the last request to a voter or a bootstrap server.
         let contacts = node.kraft.contacts();
+        // This holds if the node is the active controller, or if that has not failed to respond to its last request.
         let has_leader = node.kraft.reaches_controller();
         if !has_leader && is_rejected_by_quorum(node, &contacts) {
             return format!(
@@ -68,6 +70,7 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
 
 /// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.
 fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
+    // A contact is misconfigured if its error lasts until an operator changes a setting.
     let misconfigured = contacts.iter().filter(|contact| contact.is_misconfigured());
     // A bootstrap server has a negative id.
     let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|contact| contact.id >= 0);

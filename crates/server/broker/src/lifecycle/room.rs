@@ -23,22 +23,26 @@ const URGENT_RETENTION: Duration = Duration::from_secs(5);
 
 /// Polls the disks until it is dropped. Each poll runs on a blocking thread, because a network file system can be slow.
 pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
+    // These are the amounts of free space at which a disk's level changes.
     let thresholds = marks(&node.settings);
     let mut next_retention = tasks::now();
     loop {
         let worker = node.clone();
+        // `node.broker` is `None` on a node that is only a controller. `fail` stops the node.
         if node.broker.is_some() && node.directories.iter().all(|directory| directory.is_offline()) {
             node.fail("all log directories are offline".to_owned());
             return;
         }
 
+        // If the poll panics, the level counts as `Enough`.
         let fullest = group.blocking(move || poll_disks(&worker, &thresholds)).await.unwrap_or_default();
         let is_time = tasks::now() >= next_retention;
         if is_time {
             next_retention = tasks::now() + URGENT_RETENTION;
         }
 
-        // The levels are ordered: at `Little` the node warns, and from `Scarce` on it rejects producers.
+        // The levels are ordered: at `Little` the node warns, and from `Scarce` on it rejects producers. Another node's
+        // full disk counts too, because a follower frees space only when its leader applies retention.
         let is_retention_due = is_time && (fullest >= SpaceLevel::Scarce || is_any_disk_full(&node));
         // `may_repair` is the switch `vltava.auto.repair.enable`.
         if (fullest >= SpaceLevel::Little || is_retention_due) && node.may_repair() {
@@ -62,6 +66,7 @@ pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
 /// Whether any node of the cluster has a full disk. A full follower frees space only when its leaders apply retention.
 fn is_any_disk_full(node: &Node) -> bool {
     let fitness = node.fitness.describe();
+    // An established problem is one that is no longer only suspected.
     fitness.reports().values().any(|report| report.established().any(|problem| problem.cause == Cause::FullDisk))
 }
 
@@ -70,12 +75,14 @@ fn free_space(node: &Node, level: SpaceLevel, applies_retention: bool) {
     if applies_retention {
         super::background::retain(node);
     }
+    // `hurry_removals` ends the delay of all deleted files, and returns false if none was waiting.
     if level >= SpaceLevel::Little && node.directories.hurry_removals() {
         let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
         // This counts and logs the repair.
         node.conditions.repaired(&DISK_LOW, what);
     }
 
+    // `with_metadata` returns the log directories, plus that of the metadata log if it is separate.
     for directory in node.directories.with_metadata().filter(|directory| directory.space_level() >= SpaceLevel::Little)
     {
         let count = node.memory.connections.close_readers_of_deleted_files(directory.path());
@@ -105,6 +112,8 @@ fn poll_disks(node: &Node, thresholds: &SpaceThresholds) -> SpaceLevel {
 /// of the metadata log.
 fn check_presence(node: &Node) {
     for directory in node.directories.with_metadata() {
+        // `check_presence` itself takes the directory offline, and returns the reason. `node.directory_id` is the id of
+        // the metadata log's directory.
         if let Some(reason) = directory.check_presence()
             && directory.id() == node.directory_id
         {

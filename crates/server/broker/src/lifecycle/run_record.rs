@@ -22,6 +22,8 @@ fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
 
 /// Determines how complete the logs are if this process replaces `predecessor`, the broker's last registration. The
 /// files of any older process are a restored copy, so they leave the logs doubtful.
+/// The logs are `Complete` after a clean shutdown, `Intact` if the process was killed and the files pass their checks,
+/// and `Doubtful` if they may have lost records.
 pub(crate) fn inherited(
     node: &Node,
     registration: &RegisterBroker,
@@ -41,13 +43,14 @@ pub(crate) fn inherited(
     // An old `metadata.version` stores no directories, and then there is nothing to compare.
     let has_same_directories =
         before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
-    // Every directory must have the predecessor's record. A run is intact if its logs have all records that it
-    // acknowledged.
+    // Every directory must have the predecessor's record. A *run* is one process's entry in `vltava-run`. It is intact
+    // if its logs have all records that it acknowledged.
     let runs = log_directories(node)
         .map(|directory| directory.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
     if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
         if runs.iter().all(|run| run.is_intact) {
             inherited.completeness = Completeness::Intact;
+            // After a reboot, the logs are intact only if the disk is the one that the machine had before.
             inherited.has_rebooted = runs.iter().any(|run| run.has_rebooted);
         }
         // A broker is covered only if every directory lists it.
@@ -65,7 +68,7 @@ pub(crate) fn inherited(
 /// Writes the covered brokers for the next process. It follows the clean shutdown of a directory, which has removed the
 /// file.
 pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i64) {
-    // A process that never registered passes on what it found.
+    // A process that never registered has no list of its own, and passes on what it found.
     let found =
         || directory.previous_run().filter(|run| run.broker_epoch == broker_epoch).map(|run| run.covered.clone());
     let covered = node.directories.log_reports.covered().or_else(found).unwrap_or_default();
@@ -129,15 +132,20 @@ fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
     image.broker(id).is_some_and(|broker| broker.fenced && broker.epoch == epoch)
 }
 
-/// Covers the `absent` brokers where possible, and writes the files that are out of date.
-/// `before` is the result of the previous call.
+/// Covers the `absent` brokers where possible, and writes the files that are out of date. `absent` has the id and epoch
+/// of each broker that has been fenced for a session timeout. Returns the run, which is this process's entry in
+/// `vltava-run`. `before` is the result of the previous call.
 fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> Run {
     let image = Arc::clone(&node.cluster.image());
+    // `reports` is what this broker knows about the completeness of its logs, including the covered brokers that it has
+    // inherited.
     let reports = &node.directories.log_reports;
+    // A synced run has fsynced every record that it has acknowledged. That is established below.
     let is_synced = false;
     let first = || Run::new(node.cluster.broker_epoch(), is_synced, reports.covered().unwrap_or_default());
     let mut run = before.clone().unwrap_or_else(first);
-    // While a log may be a restored disk snapshot, the next process must report that too.
+    // To a starting process, a disk that was restored from a snapshot looks the same as a reboot. While such a replica
+    // is unverified and can be elected, the next process must inherit the flag.
     run.has_rebooted = reports.has_unverified_replica();
 
     // A broker that has returned is no longer covered. An absent one is covered once this broker has fsynced all
@@ -149,7 +157,7 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
     }
     reports.set_own_covered(run.covered.clone());
 
-    // A run is synced if every record that it has acknowledged is fsynced.
+    // In the mode `Synced`, a record is fsynced before it is acknowledged.
     if !run.is_synced && Durability::named(node.settings.get_str("vltava.durability")) == Durability::Synced {
         // An earlier process with another mode may have left records in the page cache.
         run.is_synced = log_directories(node)
@@ -157,12 +165,13 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
             || checkpoint(node);
     }
 
-    // The file also has the end of each log, which a write updates. Compaction may have replaced the segments of a log
-    // that gets no writes.
+    // The file also has a line with the end of each log, which a write updates. Compaction may have replaced the
+    // segments of a log that gets no writes, so `record_end` updates the lines that are out of date.
     for partition in node.all_partitions().iter() {
         partition.log().record_end();
     }
     let logs = || node.all_partitions().iter().map(|partition| partition.log().clone()).collect();
+    // `needs_run_record` is true if the file is absent or has grown too large.
     for directory in
         log_directories(node).filter(|directory| before.as_ref() != Some(&run) || directory.needs_run_record())
     {
@@ -173,7 +182,7 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
     run
 }
 
-/// Is `node` in the ISR of every partition that it shares with `other`?
+/// Whether `node` is in the ISR of every partition that it shares with `other`, and each of these has a leader.
 fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -> bool {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut shared =

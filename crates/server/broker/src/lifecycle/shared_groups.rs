@@ -16,19 +16,23 @@ type StartOffsets = Result<BTreeMap<(Uuid, i32), Offset>, ErrorCode>;
 #[derive(Debug)]
 pub(super) struct SharedGroups(pub(super) Arc<GroupCoordinators>, pub(super) Arc<Persister>);
 
-/// A share group's start offsets. A partition whose leader has not chosen one yet is left out.
+/// A share group's start offsets, by topic id and partition. A partition whose leader has not chosen one yet is left
+/// out. `persister` queries the share coordinators, which store them.
 async fn start_offsets(persister: &Persister, id: &Str, group: &ShareGroup) -> StartOffsets {
+    // The group lists the partitions for which the share coordinators have its state.
     let mut keys = Vec::new();
     for (&topic_id, numbers) in group.initialized() {
         keys.extend(numbers.iter().map(|&partition| ShareKey { group: id.clone(), topic_id, partition }));
     }
-    // The group itself has the start offsets that have not reached the share coordinators yet.
+    // Start offsets that were copied into this cluster, as by a mirror, stay in the group until they have reached the
+    // share coordinators.
     let mut offsets = group.arriving_offsets();
     for (key, summary) in keys.iter().zip(persister.summaries(keys.clone()).await) {
         match summary {
             Ok(state) if state.start_offset >= 0 => {
                 _ = offsets.insert((key.topic_id, key.partition), state.start_offset)
             }
+            // The partition has no start offset yet, or the share coordinator's metadata does not have the partition.
             Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => {}
             Err(code) => return Err(code),
         }
@@ -64,8 +68,8 @@ impl LocalGroups for SharedGroups {
     }
 
     fn read(&self, group: &str, partitions: usize, read: &mut GroupReader<'_>) {
-        // `ledger` is the coordinator's replicated state, and `soft` its in-memory state. `read` is not called if the
-        // coordinator is not loaded on this node.
+        // `partitions` is the partition count of `__consumer_offsets`. `ledger` is the coordinator's replicated state,
+        // and `soft` its in-memory state. `read` is not called if the coordinator is not loaded on this node.
         self.0.look_at(group, partitions, |ledger, soft| {
             read(ledger, soft);
             Some(())

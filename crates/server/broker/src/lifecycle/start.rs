@@ -134,7 +134,8 @@ impl Server {
         Box::pin(Server::start_now(options, cancelled))
     }
 
-    /// Checks the settings, opens the ports, loads the logs, and joins the cluster, in that order.
+    /// Checks the settings, opens the ports, loads the logs, and joins the cluster, in that order. Returns `None` if
+    /// `cancelled` completes while the node waits for its cluster.
     async fn start_now(
         options: ServerOptions,
         cancelled: tasks::BoxFuture<'static, ()>,
@@ -144,6 +145,7 @@ impl Server {
         let listener_security = listener_security(&settings, &options.disk)?;
 
         runtime::raise_open_file_limit();
+        // `memory` has the accounts that limit the memory of the node's parts, including its connections.
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
 
@@ -152,6 +154,8 @@ impl Server {
             open_metrics(&options, &mut warnings).await.map_err(|error| metrics_error(&settings, &error))?;
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
+        // The warnings are about insecure ports that other machines can reach, certificates that expire, and advertised
+        // names that do not resolve. With `vltava.advertised.listeners.verify=true`, an unknown name is an error.
         warnings.extend(exposures(&settings, &addresses));
         warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
@@ -159,6 +163,7 @@ impl Server {
             tracing::warn!("{warning}");
         }
 
+        // `sockets` accepts the incoming connections, and `transport` opens those to other nodes.
         let sockets = Box::new(Sockets::new(listeners, &listener_security));
         let transport = Arc::new(Tcp::new(settings.clone()));
         let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
@@ -166,11 +171,13 @@ impl Server {
         let endpoint = http::Endpoint::start(metrics_port);
         let probes = endpoint.probes();
 
+        // The client of the object store, if one is configured.
         let store = settings.store().map(|config| bucket_client::Store::open(&config)).transpose();
         let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
         // `assemble` opens the directories and recovers the logs, which blocks.
         let assembled =
             tasks::block_in_place(|| assemble(options, settings, listener_security, memory, transport, store))?;
+        // From here on, the metrics and the health checks report on the node.
         gauges::register(&assembled.node);
         endpoint.attach(&assembled.node, &assembled.background);
 
@@ -305,6 +312,7 @@ impl Server {
 
 /// Rejects a configuration that needs an unsupported feature, before anything is changed.
 pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
+    // Only the error matters here, such as for an unsupported authorizer class.
     Authorization::of(settings).map_err(StartError::Configuration)?;
     check_own_voter_entry(settings)
 }

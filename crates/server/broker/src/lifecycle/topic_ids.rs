@@ -46,8 +46,11 @@ impl Evidence<'_> {
     }
 }
 
-/// Gives each log with records a topic id, or sets it aside. A log without records needs none: a new one replaces it.
-/// Returns true if any log lacked its id.
+/// Gives each log with records a topic id, or sets it aside: its directory is renamed, and kept but not served. A log
+/// without records needs no id, because a new one replaces it. `found` has the online log directories, each with the
+/// logs that were loaded from it. A zero topic id stands for none.
+///
+/// Returns true if any log lacked its id. The caller then looks for duplicate logs again.
 pub(super) fn restore(
     found: &mut Found,
     metadata_directory: &Arc<LogDirectory>,
@@ -71,7 +74,8 @@ pub(super) fn restore(
             let name = log.partition();
             let evidence = Evidence {
                 candidates: last.topic_ids.get(&*name.topic).map_or(&[], Vec::as_slice),
-                // An earlier version recorded zero for such a log.
+                // The last process has recorded the id for this name in the directory. An earlier version recorded zero
+                // for a log without an id.
                 recorded: loaded.recorded_topic_ids.get(name).copied().filter(|id| !id.is_zero()),
                 was_offline: !last.has_used(directory.id()),
                 has_namesake: identified.contains(name),

@@ -11,10 +11,12 @@ use wire::DescribeActivityRequest;
 
 /// Without the handover, the use of topics is only unknown for a while, so it must not delay a restart.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// One is enough, unless it is down later.
+/// The number of brokers that get the handover. One would be enough, but it may be down when the data is needed.
 const MAX_RECEIVERS: usize = 3;
 
-/// Call it after the last client has been disconnected.
+/// Sends the times of each topic's last write and read on this broker to a few other brokers, and waits for at most
+/// `TIMEOUT`. A failure does not stop the shutdown. Call it after the last client has been disconnected, because the
+/// handover claims to have every use.
 pub(super) async fn send(node: &Node) {
     let epoch = node.cluster.broker_epoch();
     let image = node.cluster.image();
@@ -25,6 +27,8 @@ pub(super) async fn send(node: &Node) {
         return;
     }
 
+    // `current_users` returns the up-to-date tracker of topic use. `hand_over` splits its topics into parts that each
+    // fit into a request, and marks the last part as complete for this broker epoch.
     let parts = node.activity.current_users(&node.cluster, node.clock.now_ms()).hand_over(node.id, epoch);
     let mut requests = Vec::new();
     // Each part travels as JSON in a tagged field of DescribeActivity.
@@ -36,6 +40,7 @@ pub(super) async fn send(node: &Node) {
     }
 
     let sent: Vec<_> = receivers.into_iter().map(|id| send_to(node, id, &requests)).collect();
+    // After the timeout, the remaining requests are abandoned, and no error is logged.
     let results = tasks::timeout(TIMEOUT, tasks::join_all(sent)).await.unwrap_or_default();
     for error in results.into_iter().filter_map(Result::err) {
         tracing::debug!(%error, "cannot hand over the use of topics");
@@ -52,7 +57,7 @@ async fn send_to(node: &Node, id: NodeId, requests: &[DescribeActivityRequest]) 
         return Ok(());
     }
 
-    // The last request claims that all earlier ones were taken, so none may follow a rejected one.
+    // The last request tells the receiver that it has everything, so it must not follow a rejected one.
     for request in requests {
         if lease.connection.ask_version(0, request).await?.error_code != 0 {
             break;

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Fails if this node is a controller and the lists differ. A broker does not vote, so it only logs a warning.
 pub(super) async fn check(node: &Node) -> Result<(), String> {
     let own: BTreeSet<NodeId> = node.settings.quorum_voters().iter().map(|voter| voter.id).collect();
-    // A dynamic quorum has its voters in the metadata log.
+    // A dynamic quorum (`kraft.version` above 0, KIP-853) has its voters in the metadata log.
     if own.is_empty() || node.cluster.kraft_version() > 0 {
         return Ok(());
     }
@@ -35,11 +35,13 @@ pub(super) async fn check(node: &Node) -> Result<(), String> {
     Ok(())
 }
 
-/// The active controller and its voters; `None` if that is this node, or if this node lacks Describe on the cluster.
+/// The active controller and its voters. `None` if that is this node, or if the request times out or fails, as it does
+/// without Describe on the cluster.
 async fn voters_of_leader(node: &Node) -> Option<(NodeId, BTreeSet<NodeId>)> {
     let topic =
         Topic { topic_name: CLUSTER_METADATA.into(), partitions: vec![Partition::default()], ..Topic::default() };
     let request = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
+    // `send` retries after a response for which this is true.
     let is_not_leader = |response: &DescribeQuorumResponse| {
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.any(|partition| partition.error_code == ErrorCode::NotLeaderOrFollower.code())

@@ -56,16 +56,18 @@ impl MirrorGuard {
         self.has_failed = result.is_err();
     }
 
-    /// Writes the file if the image at `offset` has a mirror, and removes it if a later image has none.
+    /// Writes the file if the metadata at `offset` has a mirror, and removes it once later metadata has none.
     fn update(&mut self, has_mirror: bool, offset: Offset) -> io::Result<()> {
         match self.written_at {
             None if has_mirror => {
                 self.disk.write_durably(&self.directory.join(FILE), format!("{EXPLANATION}{offset}\n").as_bytes())?;
                 self.written_at = Some(offset);
             }
-            // A node that starts can publish an image from before the mirror, which must not remove the file.
+            // A starting node replays its metadata log, and can pass a state from before the mirror, which must not
+            // remove the file.
             Some(written_at) if !has_mirror && offset > written_at => {
                 let path = self.directory.join(FILE);
+                // The file is gone already if an earlier attempt has failed at the fsync below.
                 if self.disk.exists(&path) {
                     self.disk.remove_file(&path)?;
                 }

@@ -71,35 +71,46 @@ impl Publisher {
 
     /// Applies one image to each part of the node. Requests see it only after the ACLs, quotas and replicas have it.
     fn publish(&mut self, committed: Committed) {
+        // `offset` is that of the image's last record. `deleted_topics` has the ids of the topics that were deleted
+        // since the previous image. `origin` is the checksum of the metadata log's first batch, which identifies that
+        // log to the object store.
         let Committed { image, offset, kraft_version, origin, deleted_topics } = committed;
         let began = self.clock.monotonic();
         let before = Arc::clone(&self.cluster.image());
         let changes = Changes::between(&before, &image);
 
+        // Requests still use the old image. But one that finds a replica gone can look at the new image from here on,
+        // to learn why.
         self.cluster.begin_applying(image.clone(), offset, origin);
         self.kraft.status().count_elections(&changes, &before, &image);
-        // The first image is the replayed log, whose changes happened before this node started.
+        // The history of elections leaves out the first image. That is the replayed log, whose changes happened before
+        // this node started.
         if self.cluster.published_offset() != types::NO_OFFSET {
-            // This is the history of elections.
             self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
         }
 
+        // Each `follow` updates one part of the node. The guard maintains a file that keeps Apache Kafka from starting
+        // on this node while a mirror copies topics from another cluster.
         self.mirror_guard.follow(&image, offset);
         self.authorization.follow(&changes, &before, &image);
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);
 
+        // The incarnation id is new in each process, so the registration of an earlier one does not count.
         let is_registered = image.broker(self.node).is_some_and(|broker| broker.incarnation_id == self.incarnation_id);
         if let Some(replicas) = self.replicas.as_ref().filter(|_| is_registered) {
             // This tracks the replicas without a leader, whose logs the heartbeats describe to the controller.
             replicas.directories.log_reports.follow(self.node, &changes, &image, offset);
         }
 
+        // `show` makes the image visible to requests. On a broker, that waits until its replicas are ready for it.
         let show = || self.cluster.show(image.clone(), kraft_version);
         match &mut self.replicas {
+            // The replicas are started by the first image that they get, which decides which of the loaded logs are in
+            // use.
             Some(replicas) if replicas.is_started() => replicas.publish(&changes, &before, &image, show),
-            // A canary is a deliberate bug that only tests turn on.
+            // The canary is a deliberate bug that only tests turn on: it starts the replicas without the registration.
             Some(replicas) if is_registered || types::canary::planted("old-image-published") => {
                 replicas.start(deleted_topics, &image, show);
             }
@@ -112,6 +123,7 @@ impl Publisher {
             None => show(),
         }
 
+        // This is the metric for the time that it takes to apply an image.
         self.kraft.status().applications.record(self.clock.monotonic().saturating_sub(began).as_micros() as u64);
         // This wakes the tasks that wait for the offset.
         self.cluster.announce(offset);

@@ -2,9 +2,10 @@
 //! and coordinators, and updates configurations.
 //!
 //! A replica's directory assignment (KIP-858) is *LOST* if its log is corrupt, lacks segments, or was in a directory
-//! that has failed. A replica is *electable* if the controller trusts it to have all committed records. The *WAL* is
-//! the log of the diskless topics in the object store, the *bucket*. A *canary* is a deliberate bug that only tests
-//! turn on.
+//! that has failed. The controller then counts the replica as offline. A log that is *set aside* is out of use, but its
+//! files stay under another name. A replica is *electable* if the controller trusts it to have all committed records.
+//! The *WAL* is the log of the diskless topics in the object store, the *bucket*. A *canary* is a deliberate bug that
+//! only tests turn on.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -54,13 +55,14 @@ pub(crate) struct ReplicaPublisher {
 }
 
 impl ReplicaPublisher {
-    /// Has the first image been applied?
+    /// Whether the first image has been applied, which has decided which of the loaded logs are in use.
     pub(super) fn is_started(&self) -> bool {
         self.directories.are_claimed()
     }
 
     /// Applies the first image: the logs that the start found are claimed by their partitions, and the rest are strays.
     pub(super) fn start(&self, deleted_topics: Vec<Uuid>, image: &Arc<ClusterImage>, show: impl FnOnce()) {
+        // The previous process may have ended before it removed the logs of these topics.
         self.directories.expect_deleted(deleted_topics.into_iter());
         let nothing = ClusterImage::new();
         self.publish(&Changes::between(&nothing, image), &nothing, image, show);
@@ -82,6 +84,7 @@ impl ReplicaPublisher {
     ) {
         // The group coordinators see the image before the rest of the node.
         self.groups.show(image.clone());
+        // `live` has the dynamic broker configs of this image that apply to this broker.
         let live = LiveConfig::of(image, self.node);
         // True if this broker's dynamic settings have changed.
         let brokers_changed = self.update_coordinators(changes, before, image, &live);
@@ -120,6 +123,7 @@ impl ReplicaPublisher {
 
         show();
         if is_report_due {
+            // This wakes the task that sends the report.
             self.context.activity.directories.notify_one();
         }
         // From here on, no offset commit for a deleted topic passes its checks, so none can follow the deletion of its
@@ -168,7 +172,8 @@ impl ReplicaPublisher {
 
         for name in damaged.iter().filter(|name| !self.is_started() || changed.contains(&*name.topic)) {
             // The closure says whether the log with this topic id can be deleted: its topic is gone, or its partition
-            // has been reassigned to other brokers.
+            // has been reassigned to other brokers. Any other log is set aside, unless the image has a topic of its
+            // name.
             self.directories.release_damaged(name, image.topic(&name.topic).is_some(), |id| {
                 // A log whose `partition.metadata` was removed has no id.
                 let is_deleted =
@@ -211,7 +216,7 @@ impl ReplicaPublisher {
 
     /// Applies the changes of a topic's partitions `numbers`: it opens new replicas, replaces corrupt ones, deletes
     /// those that were reassigned, and changes their roles. Returns true if the log directory of one of the replicas
-    /// must be reported to the controller.
+    /// must be reported to the controller. `before` is the topic in the previous image, if that has it.
     fn update_topic(
         &self,
         image: &ClusterImage,
@@ -227,6 +232,8 @@ impl ReplicaPublisher {
             earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
         };
 
+        // `self.partitions` is the registry of this broker's open replicas. `here` below is `None` for a partition
+        // whose replica is new or offline.
         let known = self.partitions.topic_by_id(topic.id);
         let mut is_report_due = false;
         let mut opened = Vec::new();
@@ -242,10 +249,12 @@ impl ReplicaPublisher {
             }
 
             let was_here = was_here(number);
+            // `place.assigned` is the log directory that the metadata names for this replica.
             let place = LogPlacement::of(registration, self.node);
             // `can_be_fetched` means that another broker leads and this replica is not electable, so an empty log loses
-            // nothing. With the assignment LOST, a log that is corrupt or starts later than the leader's is then set
-            // aside.
+            // nothing. With the assignment LOST, a log is then set aside if it is corrupt and another replica is intact
+            // (`is_replaceable`), or if it starts later than the leader's (`lacks_first_records`). An empty log is
+            // opened in its place below.
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
             if let Some(corrupt) =
                 here.take_if(|replica| is_given_up && (replica.is_replaceable() || replica.lacks_first_records()))
@@ -257,12 +266,14 @@ impl ReplicaPublisher {
                 self.directories.set_aside(&corrupt);
             }
 
-            // A log that could not be opened stays offline until another replica can supply its records.
-            // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
+            // A log that could not be opened stays offline until another replica can supply its records. An unclean
+            // election can also assign it to a new disk, where it is rebuilt from the bucket. A reserved id, such as
+            // LOST or UNASSIGNED, names no disk.
             let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
             let is_moved = !place.assigned.is_reserved() && earlier != Some(place.assigned);
 
-            // Only the election of an incomplete log ends LOST for a replica that is not open.
+            // The assignment of a replica that is not open changes from LOST to UNASSIGNED only when the controller
+            // elects it although its log lacks segments.
             let was_lost = earlier == Some(Uuid::DIRECTORY_LOST);
             let is_found = was_lost && place.assigned == Uuid::DIRECTORY_UNASSIGNED;
             let is_elected = is_found && registration.leader == self.node;
@@ -270,16 +281,20 @@ impl ReplicaPublisher {
 
             // A partition is lost everywhere if it has no leader and the assignment of every replica is LOST.
             let is_needed = place.can_be_fetched || place.is_lost_everywhere || is_elected;
+            // A replica is opened if it is new to this broker, or if it is offline and one of these reasons applies.
             if here.is_none() && (!was_here || is_needed || is_moved) {
                 let is_retry = was_here && place.can_be_fetched;
+                // `is_new` tells the directories that the replica was assigned while this broker was running, so that
+                // it cannot have records yet.
                 let place = LogPlacement { is_new: self.is_started() && !was_here, is_elected, ..place };
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);
                 opened.extend(here.clone());
             }
 
-            // The leader may lack this replica's first records, which its first response shows. So the replica stays
-            // offline for the controller until then. A follower that continues with its leader may get no response, so
-            // it does not wait.
+            // A LOST replica that has kept its records may have first records that the leader has lost, which the
+            // leader's first fetch response shows. `await_first_fetch` keeps the replica offline for the controller
+            // until then. A follower that continues with the same leader may get no response, so it waits only for
+            // another leader, or for another epoch when its assignment has just become LOST.
             if let Some(replica) = here.as_ref().filter(|replica| is_given_up && replica.log().size() > 0) {
                 let (leader, epoch) = replica.current_leader();
                 if leader != registration.leader || !was_lost && epoch != registration.leader_epoch {
@@ -297,6 +312,7 @@ impl ReplicaPublisher {
             changed.extend(here.map(|here| (here, &**registration)));
         }
 
+        // `enter` adds the opened replicas to the registry, and creates the topic's entry if it is new.
         if !opened.is_empty() || known.is_none() {
             self.partitions.enter(&topic.name, topic.id, opened);
             // The flag tells the periodic flush that a topic may have `flush.ms` or `flush.messages`.
@@ -315,6 +331,7 @@ impl ReplicaPublisher {
         for (partition, registration) in changed.iter() {
             self.change_role(partition, registration, image);
         }
+        // A report is also due if the controller has another directory for an open replica than it should have.
         is_report_due
             || changed.iter().any(|(partition, registration)| {
                 moves::assignment_due(&self.directories, self.node, partition, registration).is_some()
@@ -385,6 +402,8 @@ impl ReplicaPublisher {
         }
 
         self.fetchers.remove(partition);
+        // The leader caps `min.insync.replicas` at the replica count. `uncounted_replicas` is how many it leaves out of
+        // that count, so that the replicas which a reassignment adds do not raise the minimum.
         let view = LeaderView {
             node: self.node,
             epoch: registration.leader_epoch,

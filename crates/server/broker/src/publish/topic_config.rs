@@ -26,6 +26,7 @@ pub(super) struct TopicConfig {
     allows_unclean_election: bool,
     throttled_as_leader: Throttled,
     throttled_as_follower: Throttled,
+    /// The retention limits that a mirror has copied from the source.
     copied_retention: Option<Arc<LogOptions>>,
     pub(super) mirrored: Option<metadata::image::mirror::MirroredTopic>,
 }
@@ -58,7 +59,8 @@ impl Throttled {
 
 impl TopicConfig {
     /// Resolves a topic's configuration from its own configs, the dynamic broker configs `live`, and the node's
-    /// settings.
+    /// settings, in this order of precedence. `memory` counts the memory of the node's logs. `validator` checks records
+    /// against the Schema Registry, for a topic that requires schemas.
     pub(super) fn of(
         topic: &str,
         live: &LiveConfig,
@@ -67,6 +69,7 @@ impl TopicConfig {
         memory: &LogAccounts,
         validator: &Arc<SchemaValidator>,
     ) -> TopicConfig {
+        // `layers` looks up a broker config, and `set` has the configs that are set on the topic itself.
         let layers = live.layers(settings);
         let mut set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
         // This is `__remote_log_metadata`, for which another release's controller may have stored unsuitable values.
@@ -75,7 +78,7 @@ impl TopicConfig {
         }
         let options = TopicOptions::resolve(&set, |name| layers.value(name));
 
-        // Normalize the values in the same way as the table of keys did when it validated them.
+        // Trim the values and convert them to lower case, as the validation of configs does before it parses them.
         let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
         let producers = ProducerRules {
             expiration_ms: plain(key!("producer.id.expiration.ms")).and_then(|value| value.parse().ok()),
@@ -84,17 +87,18 @@ impl TopicConfig {
 
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
         // The retention limits that a mirror has copied are taken out of the log's options. They apply only to the
-        // records that the source has deleted.
+        // records that the source has deleted, so that the copy keeps all that the source still has.
         let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
 
         let mut remote = config::RemoteOptions::resolve(&set, |name| layers.value(name));
-        // A cluster that rehearses a restore only reads the store. It uploads nothing, so its high watermarks must not
-        // wait for uploads.
+        // A diskless topic acknowledges records only once they are in the store. A cluster that was restored as
+        // read-only uploads nothing, so its high watermarks must not wait for uploads.
         remote.diskless = remote.diskless && !image.store_claim().is_some_and(|claim| claim.is_read_only);
-        // The sections of the WAL, the diskless topics' log in the store, need this cluster's leader epochs. So a
-        // mirrored topic is only tiered until its switch.
+        // A diskless topic's uploads need this cluster's leader epochs. So a mirrored topic, which is read-only until
+        // its switch, uses only tiered storage until then.
         remote.diskless = remote.diskless && image.read_only_topic(topic).is_none();
 
+        // This is `None` if the topic validates neither keys nor values.
         let schemas = SchemaRules::of(topic, SchemaOptions::resolve(&set), validator);
         let schemas = schemas.filter(|_| !is_exempt_from_schemas(topic, settings));
 
@@ -146,7 +150,7 @@ fn tier_rules(
     rules
 }
 
-/// The producer rules from dynamic broker configs. A value that the table of keys would reject is `None`.
+/// The producer rules from dynamic broker configs. A value that is missing or cannot be parsed is `None`.
 struct ProducerRules {
     expiration_ms: Option<i64>,
     verifies: Option<bool>,
@@ -164,6 +168,7 @@ fn log_options(
         true if options.max_compaction_lag_ms > 0 => options.segment_ms.min(options.max_compaction_lag_ms),
         _ => options.segment_ms,
     };
+    // A `vltava.log.padding.writes.per.second` of -1 becomes `None`, which disables the padding.
     LogOptions {
         segment_bytes: options.effective_segment_bytes() as u32,
         segment_ms,
@@ -206,7 +211,7 @@ fn rules(options: &TopicOptions) -> TopicRules {
             ..ProduceRules::default()
         },
         min_in_sync: options.min_insync_replicas.max(1) as usize,
-        // Without any policy everything is kept until a client deletes it.
+        // This allows DeleteRecords. It works without any policy too, which keeps everything until a client deletes it.
         deletes: options.cleanup_policy.delete || !options.cleanup_policy.compact,
         schemas: None,
     }

@@ -34,11 +34,13 @@ struct Need<'a> {
 
 /// One condition for each service that lacks a permission, which names the first such permission.
 pub(super) fn conditions(node: &Node) -> Vec<Condition> {
+    // Without the cluster's own CA (`has_identity`), any trusted certificate could have a service's name.
     if node.broker.is_none() || !node.authorization.is_enforced() || !super::has_identity(node) {
         return Vec::new();
     }
     let mut denials = node.activity.denials.list();
     denials.retain(|denial| node.clock.now_ms() - denial.at_ms < DENIAL_LIFETIME_MS);
+    // `now` returns the authorizer with the current ACLs.
     let authorizer = node.authorization.now();
 
     let mut found = Vec::new();

@@ -78,6 +78,8 @@ impl Disks {
             // While eviction works, the active segments of tiered topics count as free, because they will be uploaded.
             // Without the store, they are the first to show the growth.
             let active_bytes = if disk.eviction == Eviction::Working { disk.active_bytes } else { 0 };
+            // The used space excludes the segments that the store has too. Only those that can be evicted now count as
+            // free.
             growth.add(now, disk.total_bytes.saturating_sub(available + disk.stored_bytes + active_bytes));
             growth.time_to_use(available + disk.evictable_bytes() + active_bytes)
         });
@@ -95,6 +97,7 @@ pub(crate) fn measure_disks(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
 
 /// The use and the free bytes of each log directory; `None` for one that is offline.
 fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
+    // `remote` is the broker's access to the object store, and is `None` without one.
     let remote = node.broker().remote.as_ref();
     let partitions = node.all_partitions();
     let file_systems: Vec<Option<u64>> =
@@ -109,12 +112,15 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
 
     let measured = node.directories.iter().enumerate().map(|(index, directory)| {
         let space = directory.space().ok().filter(|_| !directory.is_offline())?;
-        // The segments that the object store has too, or will have.
+        // `Cached` sums the directory's segments that eviction, the deletion of local copies to free space, can remove:
+        // closed ones that the object store has too (`bytes`), closed ones that await their upload, and active ones.
         let cached = remote.map(|remote| Cached::of(remote, &partitions, index)).unwrap_or_default();
         // Deleted files still take space while unread responses keep them open.
         let deleted_bytes = node.memory.connections.deleted_bytes(directory.path());
         let file_system_id = file_systems[index];
         let own_bytes = file_system_id.and_then(|id| log_bytes.get(&id).copied()).unwrap_or(0) + deleted_bytes;
+        // `eviction` says whether the broker can evict now: it may be turned off, or the store may be failing.
+        // `other_bytes` is the used space outside the partitions, such as the metadata log and other programs' files.
         let disk = DiskUse {
             path: directory.path().display().to_string(),
             total_bytes: space.total,
@@ -140,7 +146,8 @@ struct Replica {
     is_copying: bool,
 }
 
-/// The broker's replicas; `None` while the balancer is off. The segments of tiered topics are no growth in any case.
+/// The broker's replicas; `None` while the balancer is off. A replica of a tiered or diskless topic has the size 0
+/// here, because its segments do not count as growth in any case.
 fn replicas(node: &Node) -> Option<BTreeMap<TopicPartition, Replica>> {
     let image = node.cluster.image();
     if !node.balancer.may_be_enabled(&image) {

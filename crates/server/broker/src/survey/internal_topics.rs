@@ -9,8 +9,8 @@ use wire::create_topics_request::Topic;
 /// Clients retry within seconds, so after this time none waits any more.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// Raises the condition for a missing topic. A client needs the topic `name`, and the controller has rejected its
-/// creation as `wanted`.
+/// Raises the condition, a problem that is reported to operators, for a missing topic. A client needs the topic `name`,
+/// and the controller has rejected `wanted`, the request to create it with the configured replication factor.
 pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic) {
     let brokers = active_brokers(node);
     // The remedy's flags create the topic with the brokers that run, so `min.insync.replicas` must not exceed their
@@ -26,11 +26,12 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
     let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
     let mut missing = node.surveyed.missing_topics.lock();
     let needed_at = node.clock.monotonic();
-    // Requests wait for this lock, so its holder must not write to the log. This kind of raiser leaves its lines to the
-    // next tick.
+    // A raiser keeps one condition raised until it is dropped. Requests wait for this lock, so its holder must not
+    // write to the node's log file. A non-blocking raiser leaves its log lines to a periodic task.
     let first_need = || MissingTopic { needed_at, raiser: node.conditions.non_blocking_raiser() };
     let topic = missing.entry(name).or_insert_with(first_need);
     topic.needed_at = needed_at;
+    // `key` names the topic as the condition's subject, and `with` fills the placeholder `flags` in its remedy.
     topic.raiser.raise(INTERNAL_TOPIC_MISSING.because(cause).key(name).with("flags", flags));
 }
 

@@ -17,6 +17,7 @@ const REJECTION_LASTS: Duration = Duration::from_secs(10);
 
 /// The conditions for the limits that are reached or near: of memory, counts, connections and open files.
 pub(super) fn conditions(node: &Node) -> Vec<Condition> {
+    // Each entry has a kind of state, its bytes in use, and the key of its limit.
     let memory = node.memory_use().into_iter().filter(|(kind, ..)| LASTING_STATE.contains(kind));
     let counts = [
         (node.cluster.image().partition_count(), "vltava.max.partitions"),
@@ -27,26 +28,30 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     all.filter_map(|(used, key)| near_limit(node, used, key)).chain(connections(node)).chain(open_files()).collect()
 }
 
+/// The condition for the limit in `key`, if `used` is near it. `with` fills a placeholder in the condition's remedy.
 fn near_limit(node: &Node, used: usize, key: &'static str) -> Option<Condition> {
     let limit = node.settings.get_long(key);
     // Some kinds reject new state at 7/8, and what is in use stays a little below that. So the condition starts at 6/7.
     if (used as i64) < limit - limit / 7 {
         return None;
     }
+    // Nothing has been rejected, so no needed value is known, and the flags propose twice the limit.
     let unknown_need = 0;
     let flags = restart_flags(&node.settings, key, unknown_need);
     Some(LIMIT_REACHED.because(format_args!("{used} of {limit} are in use")).key(key).with("flags", flags))
 }
 
-/// The flags of `vltava serve` that raise a key, together with the memory budget if that would hold the key down.
+/// The flags of `vltava serve` that raise a key. The memory budget caps some keys at a fixed fraction of it, so the
+/// flags raise the budget too if the new value would exceed that cap.
 /// `needed` is the value that the rejected work would have needed, or 0 if that is unknown.
 pub(super) fn restart_flags(settings: &Settings, key: &str, needed: i64) -> String {
     let higher = higher_value(Scope::Broker, key, settings.get_long(key), needed);
     let flag = format!("--set {key}={higher}");
-    // `in_force` is the value that the key would really get under the present budget.
+    // `in_force` is the cap if the value exceeds it, and otherwise `None`. For the budget's own key, it is the current
+    // budget, which is no cap.
     match settings.in_force(key, &higher.to_string()) {
         Some(in_force) if in_force < higher && key != BUDGET => {
-            // The budget must grow by the same factor, rounded up.
+            // The cap is proportional to the budget, which must grow by `higher / in_force`, rounded up.
             let factor = higher.saturating_add(in_force - 1) / in_force;
             format!("{flag} --set {BUDGET}={}", settings.get_long(BUDGET).saturating_mul(factor))
         }

@@ -1,4 +1,4 @@
-//! The problems of this broker's logs. Both functions raise what they find, and return it.
+//! The problems of this broker's logs. `logs` and `strays` raise what they find, and return it.
 //!
 //! A *stray* is a directory of records that the broker does not serve. An *incomplete* log lacks segments. A *failback*
 //! returns from a standby cluster to the original one.
@@ -99,7 +99,7 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let (listings, journals): (Vec<_>, Vec<_>) =
         online.map(|directory| (needed_strays(node, directory), directory.corrupt_journals())).unzip();
     let is_complete = listings.iter().all(Result::is_ok);
-    // The kind of condition follows from why the records were set aside. A whole log has no truncation.
+    // The kind of condition follows from why the records were truncated. `None` is a log that was set aside as a whole.
     let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
             Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
@@ -139,14 +139,17 @@ fn needed_strays(node: &Node, directory: &LogDirectory) -> Result<Vec<Stray>, St
     Ok(strays)
 }
 
-/// The problems of the logs in use. Only a broker has them.
+/// The problems of this broker's logs, apart from the strays. Only a broker may call it.
+/// Each problem is a `Condition`, which `vltava cluster health` shows. The result replaces that of the previous call.
 pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     let mut found = Vec::new();
     let mut has_tiered = false;
     let image = node.cluster.image();
     let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
 
+    // These logs are corrupt and out of use. The corrupt ones that are still in use follow below.
     for (name, path) in node.directories.damaged_paths() {
+        // `remains` is present if the log only lacks segments, and says which offsets it still has.
         let cause = match node.directories.remains(&name.topic, name.partition) {
             Some(remains) => incomplete_cause(node, &name, &remains),
             None => CORRUPT_LOG.usual_cause.to_owned(),
@@ -157,7 +160,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     found.extend(waiting_replicas(node, &image));
 
     let partitions = &node.broker().partitions;
-    // A topic is flooded if it has too many producer ids.
+    // A topic is flooded if it has too many producer ids. It then rejects new producers, or evicts idle ones.
     for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
         let kind = if topic.is_rejecting { &PRODUCERS_REJECTED } else { &PRODUCERS_EVICTED };
         // The partition with the most producers stands for the topic.
@@ -168,8 +171,8 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
         found.extend(largest.map(|replica| usual(kind, replica.log().partition())));
     }
 
-    // The visit of all partitions is skipped while no replica has ever been corrupt, waited for compaction, or lacked
-    // the store.
+    // `has_had_alerts` is set once a replica has had a problem that the visit finds. That includes a tiered replica on
+    // a broker without an object store, which is the only case in which `has_tiered` matters.
     if partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
         partitions.for_each(|partition| {
             let log = partition.log();
@@ -177,11 +180,13 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             if partition.is_damaged() {
                 found.push(about(&CORRUPT_LOG, log.partition(), &corruption_cause(log)).path(log.path().display()));
             }
-            // This follower's log starts later than its leader's, and the leader still has the earlier records.
+            // This follower's log starts later than its leader's. In both states, the leader has confirmed that it
+            // keeps the earlier records.
             if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
                 found.push(usual(&MISSING_RECORDS, log.partition()).path(log.path().display()));
             }
-            // The brokers for which this replica keeps expired tombstones or transaction markers.
+            // Compaction keeps expired tombstones and transaction markers until the replicas on these brokers have
+            // caught up.
             let awaited = log_upkeep::compaction::awaited(&image, partition);
             found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
         });
@@ -193,7 +198,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     found
 }
 
-/// Is this broker elected for a partition of `__consumer_offsets` that a restore has left in the bucket?
+/// Whether this broker is elected for a partition of `__consumer_offsets` that a restore has left in the bucket.
 fn awaits_restored_offsets(node: &Node) -> bool {
     let image = node.cluster.image();
     let Some(topic) = image.topic(types::CONSUMER_OFFSETS) else { return false };

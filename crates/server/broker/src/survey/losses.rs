@@ -16,6 +16,8 @@ use crate::config_rules::{DISMISSED_LOSSES_KEY, dismissal_time};
 /// One condition for each partition. Waits for the disk if a loss is decided or dismissed.
 pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
     let mut by_partition: BTreeMap<TopicPartition, Vec<(Loss, TimestampMs)>> = BTreeMap::new();
+    // These are the log directories and the metadata log's directory. Each stores its losses, which are ranges of
+    // offsets from `first` to before `end`, in the file `vltava-lost-offsets`.
     for directory in node.directories.with_metadata() {
         // A loss can be decided only once the metadata has determined which logs are in use.
         if node.directories.are_claimed()
@@ -49,6 +51,7 @@ pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
 
 /// Decides a loss if that is possible yet, and then marks it as `Lost`. Returns false if the loss needs no report, or
 /// none any more, so that its entry is removed.
+/// An undecided loss has a state that says where the records were missing: at the start, in the middle or at the end.
 fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     let TopicPartition { topic, partition } = &loss.partition;
     // The topic has been deleted. A loss without a topic id belongs to the topic with its name.
@@ -71,7 +74,8 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
         return true;
     };
 
-    // A mirror copies the records from its source again. Until there is a leader, the election needs the entry.
+    // A replica with a foreign source belongs to a mirror, which copies the records from the other cluster again, so
+    // nothing is lost. The entry stays only until there is a leader, because the election needs it.
     let (leader, epoch) = replica.current_leader();
     if replica.has_foreign_source() {
         return leader == NO_NODE;
@@ -81,13 +85,15 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
         return true;
     }
 
+    // `first_lost` returns the first offset of the range that the partition lacks. On the leader it also needs the
+    // leader epoch: that epoch began after the startup, so its records cannot be the missing ones.
     match loss.first_lost(replica.log(), (leader == node.id).then_some(epoch)) {
         Ok(Some(first)) => {
             loss.topic_id = topic.id;
             loss.first = first;
             if loss.state == LossState::Start {
-                // The records were in the first segments. The leader may have lacked fewer of those, so the loss ends
-                // where the log starts now.
+                // The records were in the first segments. The leader may have supplied some of them, so the loss ends
+                // where the log starts now, but keeps at least the offset `first`.
                 loss.end = loss.end.min(replica.log_start()).max(first + 1);
             }
             // An earlier dismissal must not cover it, whatever the clocks say.
@@ -106,5 +112,6 @@ fn dismissed_ms(node: &Node, image: &ClusterImage) -> TimestampMs {
     let dynamic = [ConfigResource::cluster(), ConfigResource::broker(node.id)];
     let times =
         dynamic.iter().filter_map(|resource| image.config(resource, DISMISSED_LOSSES_KEY)?.trim().parse::<i64>().ok());
+    // `dismissal_time` drops a time so large that no later loss could follow it.
     times.chain([node.settings.get_long(DISMISSED_LOSSES_KEY)]).filter_map(dismissal_time).max().unwrap_or(0)
 }

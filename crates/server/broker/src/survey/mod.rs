@@ -74,8 +74,8 @@ impl Survey {
         }
     }
 
-    /// Runs a survey if the interval has passed, or at once if the node has rejected something new at a limit. Waits
-    /// for the disk.
+    /// Runs a survey if the interval has passed, or at once if the node has rejected something new at a limit. It
+    /// blocks on disk I/O.
     pub(crate) fn run_if_due(&mut self, node: &Node) {
         let now = node.clock.monotonic();
         let has_new_rejections = self.rejections.add(node.take_rejections(), now);
@@ -84,30 +84,41 @@ impl Survey {
         }
 
         self.due = now + INTERVAL;
+        // This clears the conditions of missing internal topics that exist now, or that no client has needed lately.
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found =
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(unreachable_controllers(node));
+        // The balancer moves replicas between brokers automatically. An obstacle is what has kept it from acting for
+        // five minutes.
         let found = found.chain(node.balancer.obstacle().map(|cause| BALANCER_BLOCKED.because(cause)));
+        // `passwords` finds clients that still use a rotated SCRAM password, and users with reserved names.
+        // `unnamed_state` finds Connect's config and offset topics that are not backed up.
         let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
+        // `unserved` finds requested work, such as a connector, that no process attends to. `denied_services` finds the
+        // cluster's own services that lack ACLs.
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         let found = found.chain(incompatible_clients(node));
+        // These are the conditions of schema validation, such as failing lookups in the registry.
         let found = found.chain(schemas::conditions(node));
-        // A rejection comes last, so its cause replaces that of a limit which is only near.
+        // `transactions` finds those that stay open for too long. Of two conditions for one limit, the last counts. So
+        // the rejections come last, and replace the warning of `limits::conditions` that the limit is near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
 
         if node.broker.is_some() {
-            // This raises its conditions itself.
+            // This raises the problems of the broker's logs itself.
             logs(node);
         }
-        // The survey's interval also serves to reload the cluster's CA.
+        // `ReservedNames` lets only certificates of the cluster's own CA have the names of its services. The survey's
+        // interval also serves to reload that CA's certificate.
         for reserved_names in node.listener_security.iter().filter_map(|security| security.reserved_names()) {
             reserved_names.reload(now);
         }
 
-        // An idle node does not list its directories, unless a stray was added or is reported. `cluster health` does
-        // list them, and may have found one.
+        // `strays` lists the directories, raises a condition for each stray, and keeps those in `surveyed.strays`. So
+        // that an idle node avoids that I/O, it runs only at first, after a stray was added, and while one is reported,
+        // which may also be one that `cluster health` has found. `with_metadata` includes the metadata log's directory.
         let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();
         if self.strays_added != Some(added) || !node.surveyed.strays.is_empty() {
             // After a failed listing, `None` makes the next survey try again.
@@ -141,6 +152,7 @@ fn incompatible_clients(node: &Node) -> Vec<Condition> {
     found
 }
 
+/// One condition for each running controller whose listener this node, as the active controller, cannot reach.
 fn unreachable_controllers(node: &Node) -> Vec<Condition> {
     let condition = |controller: UnreachableController| {
         CONTROLLER_UNREACHABLE.because(controller.error).node(controller.id).with("address", controller.address)
@@ -148,14 +160,16 @@ fn unreachable_controllers(node: &Node) -> Vec<Condition> {
     node.fitness.unreachable_controllers().into_iter().map(condition).collect()
 }
 
-/// Whether the node has an identity, so that only the cluster's own certificates can have the services' names.
+/// Whether the node has an identity (`vltava.identity.dir`): a certificate for each of its services. Only the cluster's
+/// own certificates can then have the services' names.
 fn has_identity(node: &Node) -> bool {
     node.listener_security.iter().any(|security| security.reserved_names().is_some())
 }
 
-/// The conditions for ACLs that deny a group of users something, and that a broker does not apply. A broker reports a
-/// groups claim that its tokens lack, and that no broker has one. Apache Kafka and older versions cannot report
-/// themselves, so the first broker that applies groups reports those that do not.
+/// The conditions for ACLs that deny a group of users something, and that a broker does not apply. The groups claim is
+/// the field of an OAUTHBEARER token that lists the user's groups. A broker reports itself if its tokens lack that
+/// claim, or if no broker has one configured. Apache Kafka and older versions cannot report themselves, so the first
+/// broker that applies groups reports those that do not.
 fn ignored_group_denials(node: &Node) -> Vec<Condition> {
     let authorization = &node.authorization;
     if node.broker.is_none() || !authorization.has_group_denials() {

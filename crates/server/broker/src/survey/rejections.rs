@@ -1,6 +1,7 @@
 //! Turns what the node has rejected at its limits (`state_machine::limits`) into conditions that name the key.
 //!
-//! A rejection's *subject* is the group or the topic that it concerns, and is empty if there is none.
+//! A *condition* is a problem that the node reports to operators, with its cause and a remedy. A rejection's *subject*
+//! is the group or the topic that it concerns, and is empty if there is none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub(super) struct RecentRejections(BTreeMap<&'static Limit, Vec<(Rejection, Dura
 
 impl RecentRejections {
     /// Adds the rejections to those of their limit and subject. Returns true if a limit or a subject is new.
+    /// A limit keeps at most `MAX_SUBJECTS` subjects, and the rejections of further ones are dropped.
     pub(super) fn add(&mut self, rejections: Vec<Rejection>, now: Duration) -> bool {
         let mut has_news = false;
         for rejection in rejections {
@@ -56,7 +58,8 @@ impl RecentRejections {
     }
 }
 
-/// The condition for a rejection; `None` if its topic is gone or the topic's limit has been raised.
+/// The condition for a rejection; `None` if its topic is gone, if the topic's limit has been raised, or if none of the
+/// node's keys for the limit is set.
 fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
     let Rejection { limit, subject, count, needed } = rejection;
     // The value at which the limit would have allowed the rejected work; zero if that is unknown.
@@ -70,14 +73,18 @@ fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
     };
     let with_group = |condition: Condition| if subject.is_empty() { condition } else { condition.group(subject) };
 
+    // `bound` says what sets the limit: keys of the node, a key of the subject topic, the keys for the batch size of an
+    // internal topic, `ulimit -n`, or a constant. Each upper-case name is a kind of condition. `because` adds the
+    // cause, and `with` fills a placeholder in its text.
     Some(match limit.bound {
         Bound::Node(keys) => {
-            // Of several keys, the smallest one that is set is the limit.
+            // Of several keys, the smallest one that is set is the limit. A negative value means that it is not set.
             let values = keys.iter().map(|key| (*key, node.settings.get_long(key)));
             let smallest = values.clone().filter(|(_, value)| *value >= 0).min_by_key(|(_, value)| *value);
             // If it is set, this key replaces the other one of its limit, even if it is larger.
             let replacing = values.clone().find(|(key, value)| *key == "queued.max.request.bytes" && *value > 0);
             let (key, value) = replacing.or(smallest)?;
+            // The remedy shows the flags of `vltava serve` that raise the key.
             let flags = restart_flags(&node.settings, key, needed);
             with_group(LIMIT_REACHED.because(cause(Some(value))).key(key).with("flags", flags))
         }
@@ -109,10 +116,12 @@ fn too_low(node: &Node, topic: &str, keys: &[&'static str], needed: i64) -> Opti
     let live = LiveConfig::of(&image, node.id);
     let own = set_for(&image, &ConfigResource::topic(topic));
 
+    // A key's effective value is the topic's own, or else the broker's dynamic or static default.
     let value = |key: &str| config::resolve_topic(key, &own, &live.layers(&node.settings))?.value?.trim().parse().ok();
     let values = keys.iter().filter_map(|key| Some((*key, value(key)?)));
     let low: Vec<(&'static str, i64)> = values.filter(|(_, value)| needed == 0 || *value < needed).collect();
 
+    // `higher_value` is twice the present or the needed value, as far as the key allows.
     let flag = |&(key, value): &(&str, i64)| format!("--set {key}={}", higher_value(Scope::Topic, key, value, needed));
     let flags: Vec<String> = low.iter().map(flag).collect();
     low.first().map(|&(key, value)| (key, value, flags.join(" ")))

@@ -25,16 +25,18 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
                 cause = format!("{cause}; also rejected: {}", others.join(", "));
             }
             let condition = SCHEMA_IDS_REJECTED.because(cause).topic(&rejected.topic);
+            // `with` fills a placeholder in the condition's text.
             found.push(condition.with("setting", format!("{key}=false")));
         }
     }
     found
 }
 
-/// One condition for each running broker that does not validate, if any topic has schema validation. Apache Kafka and
-/// older versions cannot report themselves. So the first broker that validates reports all that do not. If there is
-/// none, each broker of this version does.
+/// One condition, which is a problem for `vltava cluster health`, for each running broker that does not validate, if
+/// any topic has schema validation. Apache Kafka and older versions cannot report themselves. So the validating broker
+/// with the lowest id reports all that do not validate. If there is none, each broker of this version does.
 fn missing_validation(node: &Node, image: &ClusterImage) -> Vec<Condition> {
+    // A broker registers `FEATURE` if it has a Schema Registry with which it can validate.
     let validates = |broker: &BrokerRegistration| broker.features.iter().any(|feature| feature.name == FEATURE);
     let running = || image.brokers().values().filter(|broker| !broker.fenced);
     let lacking: Vec<_> = running().filter(|broker| !validates(broker)).map(|broker| broker.id).collect();
@@ -46,6 +48,7 @@ fn missing_validation(node: &Node, image: &ClusterImage) -> Vec<Condition> {
         return Vec::new();
     }
 
+    // `SWITCHES` are the two topic configs that turn validation on, for keys and for values.
     let mut validated = image.configs().iter().filter(|(resource, configs)| {
         let is_on = |key: &&str| configs.get(*key).is_some_and(|value| SchemaOptions::is_turned_on_by(key, value));
         resource.kind == ConfigResourceType::TOPIC && SchemaOptions::SWITCHES.iter().any(is_on)
@@ -57,6 +60,7 @@ fn missing_validation(node: &Node, image: &ClusterImage) -> Vec<Condition> {
         1 + validated.count(),
         example.name
     );
+    // The key names the broker that the condition is about, and `with` fills a placeholder in its text.
     let condition = |id| SCHEMA_VALIDATION_MISSING.because(&cause).key(id).with("example", &example.name);
     lacking.into_iter().map(condition).collect()
 }

@@ -56,7 +56,7 @@ enum Work {
 struct LastSign {
     /// On the monotonic clock.
     at: Duration,
-    /// The time of the last fetch, which only shows whether there has been another.
+    /// The wall-clock time of the last fetch. It only serves to detect a later fetch.
     fetched_ms: Option<TimestampMs>,
 }
 
@@ -68,15 +68,18 @@ pub(super) struct Unserved {
 }
 
 impl Unserved {
-    /// Notes the signs of the services, and returns the conditions for the requests that have had none for too long.
-    /// Waits for the disk.
+    /// Notes the signs of the services, and returns the conditions (problems to report to the operator) for the
+    /// requests that have had none for too long. The node's periodic survey calls this, and it may block on the disk.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
+        // A node that is only a controller leads no topic.
         let Some(broker) = &node.broker else { return Vec::new() };
         let image = node.cluster.image();
         let now = node.clock.monotonic();
         // The topics whose offsets a table service has listed since the last survey.
         let polled: BTreeSet<Uuid> = std::mem::take(&mut *node.activity.polled_by_tables.lock());
+        // The map is rebuilt, which forgets the topics that this broker no longer leads or that hold no request.
         let earlier = std::mem::take(&mut self.signs);
+        // With the rack-aware replica selector, a worker may fetch from a follower.
         let fetch_timeout = if broker.selects_by_rack { FOLLOWER_FETCH_TIMEOUT } else { TIMEOUT };
 
         let mut tables = Vec::new();
@@ -89,6 +92,8 @@ impl Unserved {
                 Work::Table if now - sign.at >= TIMEOUT => tables.push(partition),
                 Work::Table => {}
                 Work::Connectors => {
+                    // The usage tracker samples which clients have read the topic, and when. A later fetch than the
+                    // last known one is a sign.
                     let uses = node.activity.sampled_uses(topic, &node.cluster);
                     let fetched_ms = uses.and_then(|uses| last_fetch_ms(&uses));
                     if fetched_ms > sign.fetched_ms {
@@ -102,6 +107,8 @@ impl Unserved {
         }
 
         let cause = "no table service runs, or none may describe the topic";
+        // A node with an identity (`vltava.identity.dir`) has a certificate for each service, so the remedy can name
+        // the exact command.
         let remedy = if super::has_identity(node) { TABLE_REMEDY_WITH_IDENTITY } else { TABLE_UNSERVED.remedy };
         let tables =
             tables.iter().map(|partition| TABLE_UNSERVED.because(cause).topic(partition.topic_name()).remedy(remedy));

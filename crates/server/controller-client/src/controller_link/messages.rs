@@ -1,5 +1,5 @@
-//! The commands that nodes send to a remote controller, as requests, and their responses as answers.
-//! `api/controller/` has the opposite direction.
+//! Encodes the commands that nodes send to a remote controller as requests, and decodes the responses into `Answer`s.
+//! The controller's side is in `api/controller/` of the crate `broker`.
 
 use metadata::controller::{
     AlterPartition, AlteredPartition, AlteredTopic, AssignReplicasToDirs, BrokerHeartbeat, HeartbeatReply,
@@ -24,11 +24,12 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
     Ok((code != ErrorCode::NotController.code()).then_some(answer))
 }
 
-/// The response's top-level error code, and the decoded result.
+/// Sends the command as a request. Returns the response's top-level error code, and the decoded result.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
-        // The broker registers in place of its registration with `known_epoch`, and says so in a tagged field. "Intact"
-        // means that its logs are intact although its last process did not shut down cleanly.
+        // This is BrokerRegistration with a tagged field that names the registration to replace: `known_epoch` is the
+        // last broker epoch that the broker has read for its id, or -1. "Intact" means that its logs have passed their
+        // checks, although its last process did not shut down cleanly.
         Command::ReplaceBroker(registration, known_epoch) | Command::ReplaceIntactBroker(registration, known_epoch) => {
             let mut request = broker_registration(registration);
             let is_intact = Some(i8::from(matches!(command, Command::ReplaceIntactBroker(..))));
@@ -64,7 +65,8 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
         }
         // Kafka has no API for this command or the next. Each travels in a tagged field of AllocateProducerIds, with a
-        // broker id that no broker has.
+        // broker id that a controller rejects if it does not know the tag. `NoOp` is the result without data. This
+        // command changes a mirror, which copies topics from another cluster.
         Command::UpdateMirror(update) => {
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
             request.set_mirror_update(update);
@@ -79,14 +81,13 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
         }
         // The claim records which object store the cluster uses.
         Command::RememberStore(claim) => {
-            // A controller that does not know the tag rejects the broker id.
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
             request.set_store_claim(claim.encode());
             let code = peer.ask(&request).await?.error_code;
             (code, Answer::NoOp(result(code, ())))
         }
         Command::AssignReplicasToDirs(assignment) => {
-            // The broker reads the result for each replica from the metadata log.
+            // The results for single replicas are left out, because the broker reads them from the metadata log.
             let code = peer.ask(&assign_replicas_to_dirs(assignment)).await?.error_code;
             (code, Answer::AssignReplicasToDirs(result(code, Vec::new())))
         }

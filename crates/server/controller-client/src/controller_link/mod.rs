@@ -30,6 +30,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 /// The connection to the active controller, which may be on this node.
 #[derive(Debug)]
 pub struct ControllerLink {
+    /// This node's side of the metadata quorum, which knows the active controller and reaches the local one.
     kraft: Box<dyn LocalQuorum>,
     cluster: MetadataCache,
     heartbeats: Pool,
@@ -69,10 +70,9 @@ impl ControllerLink {
         }
     }
 
-    /// Submits a command to this node's own controller. It returns when this node has published its effect, so
-    /// a new topic is usable when its creator learns of it.
-    /// "Published" means that the node's metadata cache shows it. `memory` is the request's share of the memory budget,
-    /// which is held until the controller has decided. The offset is that of the metadata that includes the effect.
+    /// Submits a command to this node's own controller. It returns when this node's metadata cache shows its effect, so
+    /// a new topic is usable when its creator learns of it. The offset is that of the metadata with the effect.
+    /// `memory` is the request's part of the memory budget, which is held until the controller has decided.
     pub async fn ask_here(&self, command: Command, memory: Option<Arc<Permit>>) -> Result<(Answer, Offset), ErrorCode> {
         let (answer, offset) = self.kraft.ask_controller(command, memory).await?;
         // Once the quorum's driver has stopped, nothing more is published.
@@ -84,7 +84,8 @@ impl ControllerLink {
         Ok((answer, offset))
     }
 
-    /// Submits one of the commands in `messages` to the active controller, within `request.timeout.ms`.
+    /// Submits a command to the active controller, within `request.timeout.ms`. It must be one that `messages` can
+    /// encode for a remote controller.
     pub async fn ask(&self, command: Command) -> Result<Answer, ErrorCode> {
         self.ask_within(self.timeout, command).await
     }
@@ -143,8 +144,9 @@ impl ControllerLink {
         tasks::timeout(self.timeout, self.route(attempt)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
-    /// Repeats an attempt until the active controller responds, or this node is the active controller.
-    /// Fails with BROKER_NOT_AVAILABLE if this node's quorum has stopped. The caller limits the time.
+    /// Repeats an attempt until the active controller responds, or this node is the active controller. Fails with
+    /// BROKER_NOT_AVAILABLE if this node's quorum has stopped, and with UNSUPPORTED_VERSION if the controller supports
+    /// no common version of the request. The caller limits the time.
     async fn route<'a, T>(&self, attempt: impl Fn(Address) -> Attempt<'a, T>) -> Result<Routed<T>, ErrorCode> {
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
@@ -152,8 +154,11 @@ impl ControllerLink {
             let address = match &active {
                 ActiveController::At { address, .. } => address.clone(),
                 ActiveController::Here(_) => return Ok(Routed::Here),
+                // The wait above excludes `Unknown`.
                 ActiveController::Unknown | ActiveController::Stopped => return Err(ErrorCode::BrokerNotAvailable),
             };
+            // `replaced` completes when another controller is elected, which ends both the attempt and the backoff.
+            // `Unknown` does not count, because it names no successor yet.
             let replaced = || self.kraft.active().wait_for(|now| *now != active && *now != ActiveController::Unknown);
             let result = tokio::select! {
                 biased;
@@ -167,7 +172,7 @@ impl ControllerLink {
                 Err(PeerError::Unsupported(_)) => return Err(ErrorCode::UnsupportedVersion),
                 Err(error) => tracing::debug!(%error, "a request to the active controller failed"),
             }
-            // The backoff ends early if another controller is elected, and starts again for that one.
+            // The backoff starts again for a new controller.
             if tasks::timeout(backoff.next_delay(self.random.next_u64()), replaced()).await.is_some() {
                 backoff.reset();
             }

@@ -4,8 +4,8 @@ use metadata::controller::{Completeness, LogReport, Missing, ReportedLog};
 use wire::log_report_data::{CoveredBroker, Log};
 use wire::{BrokerHeartbeatRequest, LogReportData};
 
-/// In the order of their codes. A controller ignores a report with a code that it does not know, so its election waits
-/// until the broker no longer reports `JustStarted`.
+/// What a replica knows about the completeness of its log, in the order of the codes. A controller ignores a report
+/// with a code that it does not know. So one that predates `JustStarted` elects only when that state has ended.
 const COMPLETENESS: [Completeness; 6] = [
     Completeness::Unreadable,
     Completeness::Doubtful,
@@ -37,6 +37,7 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
         };
         // If DeleteRecords has moved the log's start, this is the highest leader epoch that it deleted.
         entry.set_deletion_epoch(report.deletions.get(&(topic_id, partition)).copied());
+        // An incomplete log lacks segments, at its start or in the middle.
         let missing = report.incomplete.get(&(topic_id, partition));
         entry.set_missing_records(MISSING.iter().position(|known| Some(known) == missing).map(|code| code as i8));
         entry
@@ -44,11 +45,13 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
     // These are fenced brokers whose committed records this broker has fsynced.
     let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
     let mut data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
+    // After a restart of the machine, logs that look intact may come from a restored disk snapshot.
     data.set_has_rebooted(report.has_rebooted);
     request.set_log_report(&data);
 }
 
-/// `None` if the request has no valid report.
+/// The reverse of `attach`, which describes the fields. `None` if the request has no report, or one that cannot be
+/// decoded.
 pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
     let data = request.log_report().ok()?;
     let mut report = LogReport::default();
@@ -59,6 +62,7 @@ pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
 
     for entry in data.logs {
         let Log { leader_epoch, last_epoch, last_epoch_start, high_watermark, start_offset, end_offset, .. } = entry;
+        // An unknown completeness invalidates the whole report. An unknown code for missing records is only skipped.
         let completeness = *COMPLETENESS.get(usize::try_from(entry.completeness).ok()?)?;
         let log = ReportedLog {
             leader_epoch,

@@ -1,4 +1,5 @@
-//! The balancer's view of the cluster, from the metadata image and the brokers' reports.
+//! The view of the cluster from which the balancer plans moves of replicas and leaders. It is built from the metadata
+//! image and the brokers' reports.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -52,6 +53,7 @@ pub(super) fn cluster(
         is_unfit: causes(broker.id).any(|cause| cause != Cause::DeniedStore),
         // Apache Kafka and older versions have no balancer.
         is_foreign: !has_balancer(&broker.features),
+        rack_reads: reports.get(&broker.id).map_or(0, |(_, load)| load.rack_reads),
         report: reports.get(&broker.id).map(|(at, load)| DiskReport {
             age: now.saturating_sub(*at),
             disks: Disks::new(load.directories.iter().map(disk_of).collect()),
@@ -79,18 +81,21 @@ pub fn disk_of(directory: &Directory) -> Disk {
     }
 }
 
-/// The state of all partitions. Also adds to `incoming` what each broker had yet to copy when it reported.
+/// The state of all partitions. Also adds to `incoming` the bytes that each broker had yet to copy when it reported.
+/// `file` is this node's configuration, and `replicas` has what the brokers have reported about their replicas.
 fn partitions(
     image: &ClusterImage,
     file: &config::Settings,
     replicas: &Replicas<'_>,
     incoming: &mut BTreeMap<NodeId, u64>,
 ) -> Vec<PartitionState> {
+    // The cluster-wide dynamic default takes precedence over this node's file.
     let default_min_isr = cluster_long(image, file, key!("min.insync.replicas"));
     let mut all = Vec::with_capacity(image.partition_count());
     for topic in image.topics() {
         let name: Arc<str> = topic.name.as_str().into();
         let is_set = |key| is_enabled(image, &topic.name, key);
+        // With this topic configuration, the operator keeps the balancer from moving the topic's partitions.
         let is_pinned = is_set("vltava.balancer.pinned");
         let uses_store = is_set("remote.storage.enable") || is_set("diskless.enable");
         let own_min_isr = image.config(&ConfigResource::topic(topic.name.clone()), "min.insync.replicas");
@@ -101,7 +106,9 @@ fn partitions(
             let loads = || partition.replicas.iter().filter_map(reported);
             // The largest replica gives the partition's size.
             let bytes = loads().map(|load| load.bytes).max().unwrap_or(0);
-            // The sum over the replicas is the partition's traffic, also after its leader has changed.
+            // A `Mean` is a number of bytes with the time in which they were observed, and `add` sums both. So the rate
+            // is a time-weighted average over the replicas, and stays valid after a change of leader. `written` counts
+            // the appends while a replica was in the ISR, and `served` the consumers' fetches while it was the leader.
             let mut written = Mean::default();
             let mut served = Mean::default();
             for load in loads() {
@@ -109,12 +116,14 @@ fn partitions(
                 served.add(load.served);
             }
 
-            // A replica outside the ISR, or without a report, still has to copy the difference.
+            // A replica outside the ISR, or without a report, still has to copy what it lacks of the largest one.
             for id in partition.replicas.iter().filter(|id| reported(id).is_none_or(|replica| !replica.is_in_isr)) {
                 let sum = incoming.entry(*id).or_default();
                 *sum = sum.saturating_add(bytes - reported(id).map_or(0, |replica| replica.bytes));
             }
+            // The size of each replica that a reassignment is adding shows how far its copy has come.
             let copies = partition.adding_replicas.iter().filter_map(|id| Some((*id, reported(id)?.bytes)));
+            // The partition has a `balancer_reason` only while its running reassignment is the balancer's.
             all.push(PartitionState {
                 copied_bytes: copies.collect(),
                 key: TopicPartition::new(name.clone(), number),

@@ -7,8 +7,9 @@
 //!  brokers ◀── status, on request ───────────────┘
 //! ```
 //!
-//! A *round* plans and submits one set of moves. A node's *file* is its configuration file. *Healing* moves the
-//! replicas of a broker whose outage has lasted too long, so every controller times the outages, also as a standby.
+//! A *move* is a reassignment of one partition, and a *round* plans and submits one set of moves. A node's *file* is
+//! its configuration file. *Healing* moves the replicas of a broker whose outage has lasted too long, so every
+//! controller times the outages, also as a standby.
 
 mod input;
 mod status;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use activity_reports::balancer::{Call, Status};
+use activity_reports::balancer::{Call, Status, Wait};
 use activity_reports::load::Load;
 use balancing::balancer::{Round, Settings};
 use balancing::plan::Move;
@@ -60,6 +61,8 @@ pub struct Balancer {
     kraft: Kraft,
     reports: Mutex<BTreeMap<NodeId, Report>>,
     status: Mutex<Option<Status>>,
+    /// On a broker, the obstacle that a controller has named in its response to the last report, and when that came.
+    relayed_obstacle: Mutex<Option<(Duration, String)>>,
     progress: Mutex<Progress>,
     started_moves: AtomicU64,
     cancelled_moves: AtomicU64,
@@ -74,6 +77,7 @@ impl Balancer {
             kraft: kraft.clone(),
             reports: Mutex::default(),
             status: Mutex::default(),
+            relayed_obstacle: Mutex::default(),
             progress: Mutex::default(),
             started_moves: AtomicU64::new(0),
             cancelled_moves: AtomicU64::new(0),
@@ -121,7 +125,8 @@ impl Balancer {
         first_voter(foreign.map(|controller| controller.id), &self.kraft.status().voter_ids())
     }
 
-    /// Responds to a broker. For a report, the status says only whether it was taken, and when the next one is due.
+    /// Responds to a broker. For a report, the status says only whether it was taken, when the next one is due, and any
+    /// obstacle that the broker must show.
     pub fn respond(&self, call: Call) -> Status {
         let image = self.cluster.image();
         // A call without a load requests the status.
@@ -131,15 +136,26 @@ impl Balancer {
             let other_reassignments = status.is_enabled.then(|| count_other_reassignments(&image));
             return Status { other_reassignments, ..status };
         };
+        // The report of a fenced broker is dropped. The status then says that the balancer is off, so the broker
+        // retries soon.
         let is_enabled = self.is_enabled(&image) && image.is_active(call.broker);
         if is_enabled {
             self.reports.lock().insert(call.broker, (self.clock.monotonic(), Arc::new(load)));
         }
         let report_interval_ms = Some(self.settings(&image).report_interval().as_millis() as u64);
-        Status { is_enabled, report_interval_ms, ..Status::default() }
+        // Clients cannot read the conditions of a node that is only a controller, so the brokers raise this one too.
+        let obstacle = if self.file.is_broker() { None } else { self.own_obstacle() };
+        let waits = obstacle.map(|text| Wait { text, is_blocking: true, ..Wait::default() });
+        Status { is_enabled, report_interval_ms, waits: Vec::from_iter(waits), ..Status::default() }
     }
 
-    /// The result of the last round. While it is off, rounds run as long as it has moves that it cannot cancel.
+    /// Takes the obstacle, if any, from the controller's response to this broker's report.
+    pub fn note_response(&self, response: &Status) {
+        let obstacle = response.waits.first().map(|wait| (self.clock.monotonic(), wait.text.clone()));
+        *self.relayed_obstacle.lock() = obstacle;
+    }
+
+    /// The result of the last round. With the balancer off, rounds still run while it has moves that it cannot cancel.
     pub fn status(&self) -> Status {
         let settings = self.settings(&self.cluster.image());
         match self.status.lock().clone() {
@@ -149,8 +165,18 @@ impl Balancer {
         }
     }
 
-    /// What has kept the balancer of this node from acting for five minutes.
+    /// What has kept the balancer from acting for five minutes, if it runs here or on a node that is only a controller.
     pub fn obstacle(&self) -> Option<String> {
+        // No further response comes after the balancer is turned off, so the last one expires.
+        let relayed = self.relayed_obstacle.lock().clone().filter(|(received_at, _)| {
+            let image = self.cluster.image();
+            self.may_be_enabled(&image)
+                && self.clock.monotonic() < *received_at + self.settings(&image).report_lifetime()
+        });
+        self.own_obstacle().or(relayed.map(|(_, text)| text))
+    }
+
+    fn own_obstacle(&self) -> Option<String> {
         let status = self.status.lock();
         let blocking =
             status.as_ref().filter(|status| status.is_blocked)?.waits.iter().find(|wait| wait.is_blocking)?;
@@ -175,13 +201,15 @@ impl Balancer {
         page.counter("vltava_balancer_cancelled_moves_total", &[], self.cancelled_moves.load(Ordering::Relaxed));
     }
 
-    /// Runs on each controller. `unfit` returns the problems of all nodes.
-    /// `record` is called for each move that starts or is cancelled.
+    /// Runs on each controller, and never returns. `unfit` returns the problems that the nodes report, such as a hung
+    /// disk. `record` is called for each move that starts or is cancelled.
     pub async fn run(self: Arc<Self>, unfit: &(dyn Fn() -> Reports + Sync), record: Recorder<'_>) {
+        // The machine makes the decisions, and has the timers of the outages.
         let mut machine = balancing::balancer::Balancer::default();
         let mut last_contact = self.clock.monotonic();
         let mut trusted_until = last_contact;
         loop {
+            // This says where the active controller is. A change ends the waits below.
             let active = self.kraft.active().get();
             let image = Arc::clone(&self.cluster.image());
             let settings = self.settings(&image);
@@ -189,8 +217,8 @@ impl Balancer {
             let is_active = self.kraft.is_active_here();
             let has_changed = |image: &ClusterImage| self.settings(image) != settings;
 
-            // A broker may have come and gone while this process was paused, or its metadata was stale. So after a long
-            // gap between two iterations, all timers start again.
+            // A broker may have come and gone while this process was paused, or its metadata was stale. So all timers
+            // start again if two iterations are further apart than `report_lifetime`, which is three report intervals.
             if now > std::mem::replace(&mut trusted_until, now + settings.report_lifetime()) {
                 machine = Default::default();
             }
@@ -202,8 +230,9 @@ impl Balancer {
             // With the balancer off, rounds continue until its own moves have been cancelled or have ended.
             let has_work = settings.is_enabled || (is_active && has_own_moves(&image));
             if !has_work {
-                // Outages are timed while the balancer is off, so that turning it on does not delay healing. The loop
-                // polls only during an outage, to notice a pause.
+                // Outages are timed while the balancer is off, so that turning it on does not delay healing. During an
+                // outage, the loop wakes at each report interval, so that a long wait is not taken for a pause of this
+                // process. Otherwise it has no timer to lose, and waits for a change.
                 self.stand_by(&mut machine, &image, is_current);
                 let down = down_brokers(&image);
                 // A long wait must not keep the old image in memory.
@@ -292,6 +321,7 @@ impl Balancer {
 
         let moves = self.submit(&image, &round, record).await;
         let keys = moves.iter().map(|moving| moving.key.clone()).collect();
+        // The brokers' reports show how far each move has copied its new replicas.
         let mut progress = self.progress.lock();
         progress.observe(&moves, &self.reports.lock());
         *self.status.lock() = Some(status::of_round(round, moves, &progress));
@@ -316,6 +346,7 @@ impl Balancer {
 
         let mut running: BTreeMap<&TopicPartition, &Move> =
             round.running.iter().map(|moving| (&moving.key, moving)).collect();
+        // The command comes from no client's request, so it holds no part of the memory budget for requests.
         let no_memory_permit = None;
         if !changes.is_empty()
             && let Ok((Answer::Balance(results), offset)) =
@@ -334,7 +365,8 @@ impl Balancer {
                 counter.fetch_add(1, Ordering::Relaxed);
                 record(decision, cancelled);
             }
-            // The next round must see these moves, or it would plan their disk space and their slots again.
+            // This waits until this node's metadata has the changes. The next round must see these moves, or it would
+            // plan their disk space and their slots again.
             self.cluster.reached(offset).await;
         }
         running.into_values().cloned().collect()

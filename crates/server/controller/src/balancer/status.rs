@@ -1,4 +1,7 @@
 //! Turns a round into the status that clients see, and measures the progress of its moves from the brokers' reports.
+//!
+//! The *balancer* evens out the brokers' load with *moves*, which are reassignments of partitions. In each periodic
+//! *round*, it decides which moves to start or cancel.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -111,9 +114,11 @@ impl Progress {
     }
 }
 
-/// `moves` are those that run after the round.
+/// The status after a round. `moves` are those that still run then, and `queued` counts the planned ones that wait
+/// for them. The fields that no round determines keep their defaults, and are filled when the status is requested.
 pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> Status {
-    // A wait is something that keeps the balancer from acting.
+    // A wait is something that keeps the balancer from acting. `Reason::Requested` marks one that can concern any move,
+    // and so is shown without a reason.
     let waits = round.waits.into_iter().map(|wait| Wait {
         reason: (wait.reason != Reason::Requested).then(|| wait.reason.name().to_owned()),
         brokers: wait.brokers,
@@ -121,6 +126,7 @@ pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> S
         is_blocking: wait.is_blocking,
         partitions: wait.partitions.iter().map(|key| format!("{}-{}", key.topic, key.partition)).collect(),
     });
+    // The figures are each broker's load, from which the balancer decides.
     let figures = round.figures.into_iter().map(|(id, figures)| BrokerFigures {
         id,
         replicas: figures.replicas,
@@ -129,6 +135,8 @@ pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> S
         traffic_percent: figures.traffic_percent,
         disk_used_percent: figures.disk_used_percent,
     });
+    // `is_enabled` is replaced with the current setting when the status is requested. `is_known` means that the fields
+    // come from a round, and `is_blocked` that every recent round has had a wait that needs an operator.
     Status {
         is_enabled: true,
         is_known: true,

@@ -72,8 +72,9 @@ impl Grants {
         self.interval * 12 / 5
     }
 
-    /// Advances the grants by one probe interval. `decided` is the last offset in this node's metadata log. Returns the
-    /// new end of this node's lease, or `None` if that has not changed.
+    /// Advances the grants by one probe interval. `decided` is the last offset in this node's metadata log, and the
+    /// published offset is the last one that it has applied. Returns the new end of this node's lease, or `None` if
+    /// that has not changed.
     pub(super) fn tick(&mut self, now: Duration, view: &View, decided: Offset) -> Option<Duration> {
         if self.controller != view.controller {
             self.controller = view.controller;
@@ -99,7 +100,8 @@ impl Grants {
         self.grant_own(now, decided, view.published_offset).or_else(|| self.take_offer(view.published_offset))
     }
 
-    /// The active controller's own lease.
+    /// Offers the active controller its own lease, which counts from the stamps that a majority has echoed. Returns the
+    /// end of a lease that starts now.
     pub(super) fn grant_own(&mut self, now: Duration, decided: Offset, published: Offset) -> Option<Duration> {
         let until = self.confirmed(now, |confirmation| confirmation.stamp) + self.duration();
         if self.is_active { self.offer(decided, until, published) } else { None }
@@ -154,7 +156,9 @@ impl Grants {
         })
     }
 
-    /// Handles a probe on the controller listener, and adds the lease to the response.
+    /// Handles a probe on the controller listener, and adds the lease to the response. Only the active controller
+    /// grants one. `stamp_ms` is the stamp that a voter echoes, and `decided` is the last offset in this node's
+    /// metadata log.
     pub(super) fn probed(
         &mut self,
         now: Duration,
@@ -174,16 +178,21 @@ impl Grants {
                 // nothing.
                 let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
                 if let Some(stamp) = stamp.filter(|stamp| (known.stamp..=now).contains(stamp)) {
+                    // The next probe was due one interval after the stamp. One that arrives later may have waited in a
+                    // socket, so it counts from that time.
                     *known = Confirmation { stamp, probed: now.min(stamp + self.interval) };
                 }
             }
-            // The sender is no voter, or takes no part.
+            // The sender is no voter or takes no part, or the table is full.
             _ => drop(self.confirmations.remove(&from)),
         }
 
+        // A majority has followed this controller at least until it last probed, so no lease may end later than one
+        // duration after that. The sender gets what is left of this time.
         let left = (self.confirmed(now, |confirmation| confirmation.probed) + self.duration()).saturating_sub(now);
         response.set_lease_stamp_ms(now.as_millis() as i64);
         response.set_lease_offset(decided);
+        // A broker that is being fenced gets no lease, because its partitions are about to get other leaders.
         response.set_lease_duration_ms(if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 });
     }
 
@@ -203,6 +212,7 @@ impl Grants {
         // An earlier build sends none of the lease's fields. It counts as granting the full duration.
         let granted = response.lease_duration_ms().map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
         let offset = response.lease_offset().unwrap_or(response.metadata_offset);
+        // The lease counts from the sending of the probe, and is never longer than this node's own duration.
         self.offer(offset, sent + granted.min(self.duration()), published)
     }
 

@@ -32,6 +32,7 @@ pub(super) const TIMEOUT: u32 = 8;
 pub(super) const LEASE: u32 = 2 * TIMEOUT;
 /// A check without a response for this long can replace a leader that is alive.
 pub(super) const UNREACHABLE: u32 = 4 * TIMEOUT;
+/// A member that is silent for this long is dropped.
 const FORGOTTEN: u32 = 10 * TIMEOUT;
 /// The brokers that check one late member.
 const WITNESSES: usize = 3;
@@ -49,7 +50,9 @@ pub(super) struct View {
     pub(super) voters: usize,
     /// The unfenced brokers and their epochs.
     pub(super) brokers: BTreeMap<NodeId, i64>,
+    /// This node's broker epoch.
     pub(super) broker_epoch: i64,
+    /// The offset up to which this node has applied the metadata.
     pub(super) published_offset: Offset,
 }
 
@@ -95,12 +98,14 @@ pub(super) enum Output {
 
 #[derive(Debug, Default)]
 struct Member {
+    /// When it was last heard, on the clock `awake`, which stands still during pauses.
     heard: Duration,
     broker_epoch: i64,
     /// The longer of its interval and this node's.
     interval: Duration,
     /// Its failing checks: the epoch and the silence of each broker.
     reports: BTreeMap<NodeId, (i64, Duration)>,
+    /// It is a dedicated voter that no node has reached yet, and has requested a probe.
     wants_probe: bool,
     is_suspected: bool,
 }
@@ -120,13 +125,16 @@ pub(super) struct Detector {
     suspects_nobody_until: Duration,
     is_blocked: bool,
     members: BTreeMap<NodeId, Member>,
-    /// When each check began.
+    /// When each check began, on the clock `awake`.
     checks: BTreeMap<NodeId, Duration>,
-    /// The brokers that have responded to no probe since they were unfenced. Their readiness waits for one.
+    /// The brokers that have responded to no probe since they were unfenced. Their replicas wait for one to join an
+    /// ISR.
     unprobed: BTreeSet<NodeId>,
+    /// The listeners that take no part.
     unsupported: BTreeSet<Target>,
     /// The nodes that have reached this process at its advertised address.
     reached_by: BTreeSet<NodeId>,
+    /// Until when each former controller gets twice the timeout, if it becomes the controller again.
     damped_until: BTreeMap<NodeId, Duration>,
     /// A lease that starts when this node has published the controller's metadata offset.
     offered_lease: Option<(Offset, Duration)>,
@@ -294,7 +302,9 @@ impl Detector {
         let from = request.node_id;
         let heard = self.awake_at(now);
 
-        // A broker must be reached on its broker listener, and any other node on its controller listener.
+        // `reached_by` records who can reach this node's advertised address. For a broker, that is its broker listener,
+        // and for any other node its controller listener. `MAX_BROKERS`, the most that a cluster can have, bounds the
+        // memory of this set and of `members`.
         if (role == Role::Broker) == self.is_broker && self.reached_by.len() < MAX_BROKERS {
             self.reached_by.insert(from);
         }
@@ -303,10 +313,13 @@ impl Detector {
             return;
         }
 
-        // A node that is not the active controller is probed by that controller, which is its only member.
+        // A node that is not the active controller has that controller as its only member. A probe from it counts as a
+        // sign of life, like a response. The active controller makes each sender a member.
         if !self.view.is_active {
             self.members.entry(from).and_modify(|member| (member.heard, member.is_suspected) = (heard, false));
         } else if self.members.len() < MAX_BROKERS || self.members.contains_key(&from) {
+            // `silent_brokers` is the sender's failing checks. They count only for brokers that are still unfenced in
+            // the same epoch.
             let known =
                 request.silent_brokers.iter().filter(|broker| self.is_unfenced(broker.broker_id, broker.broker_epoch));
             let member = Member {
@@ -406,7 +419,8 @@ impl Detector {
         Some(Target { role: Role::Controller, node, epoch: epoch.into() })
     }
 
-    /// The listeners to probe. A controller that cannot respond shows with probes of its own that it is alive.
+    /// The listeners to probe. An active controller whose threads are blocked cannot respond, so it shows with probes
+    /// of its own that it is alive.
     pub(super) fn targets(&self) -> BTreeSet<Target> {
         let members =
             self.members.iter().filter(|(_, member)| self.view.is_active && (self.is_blocked || member.wants_probe));
@@ -419,7 +433,7 @@ impl Detector {
             .collect()
     }
 
-    /// Is a member overdue at the active controller? The cause may be on this node.
+    /// Whether a member is overdue at the active controller. The cause may be on this node.
     pub(super) fn has_late_member(&self) -> bool {
         self.view.is_active && self.members.values().any(|member| self.is_silent(member, LATE))
     }

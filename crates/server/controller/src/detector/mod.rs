@@ -66,7 +66,7 @@ pub struct FailureDetector {
     ticked: Notify,
     /// Since when the serving threads have had a liveness check pending.
     challenged: Watched<Option<Duration>>,
-    /// The links to report to the controller of this epoch.
+    /// The links to report to the controller of this epoch. Each pair of brokers has a flag for a lasting failure.
     broken_links: Watched<(Option<LeaderEpoch>, BrokenLinks)>,
     /// A broker has reached this one, or has turned out to take no part.
     contacted: Notify,
@@ -100,6 +100,7 @@ impl FailureDetector {
     ) -> FailureDetector {
         let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
         let id = settings.node_id();
+        // `TIMEOUT`, like `UNREACHABLE`, is a number of probe intervals.
         let interval = (timeout / TIMEOUT).max(MIN_INTERVAL);
         FailureDetector {
             lease: Arc::new(Lease::new(interval * FOLLOWER_TIMEOUT)),
@@ -126,6 +127,7 @@ impl FailureDetector {
     /// Handles a probe that arrived on a listener of this role.
     pub fn probed(&self, role: Role, request: &ProbeRequest) -> Result<ProbeResponse, ErrorCode> {
         if !self.is_enabled {
+            // The sender then treats this node as one that takes no part.
             return Err(ErrorCode::UnsupportedVersion);
         }
         self.step(Input::Probed(role, request.clone()));
@@ -190,7 +192,7 @@ impl FailureDetector {
         self.lease.acks.renew(Duration::ZERO);
         let ticks = async {
             if let Err(error) = tasks::run_isolated("detector", Box::pin(self.clone().tick_forever())).await {
-                // Without the detector nothing would renew the leases, so both are turned off.
+                // Without the detector nothing would renew the leases, so both are made endless.
                 self.lease.set_by_probe(true);
                 self.lease.acks.renew(Duration::MAX);
                 tracing::error!(%error, "fast failure detection has stopped; restart this node");
@@ -229,9 +231,11 @@ impl FailureDetector {
     }
 
     /// Reports the broken links to this node's controller while that is active. A link is broken if one broker cannot
-    /// reach another. They are reported again from time to time, because a new partition can start on an unreachable
-    /// leader.
+    /// reach another. If that *lasts* for `UNREACHABLE` probe intervals, the controller may replace a leader that is
+    /// alive. The links are reported again at that period, because a new partition can start on an unreachable leader.
     async fn report_broken_links(&self) {
+        // This is the last handled value of `broken_links`: the controller's epoch, and a map from each link `(from,
+        // to)` to whether it lasts.
         let mut reported = (None, BrokenLinks::default());
         loop {
             let is_clear = reported.1.0.is_empty();
@@ -251,7 +255,9 @@ impl FailureDetector {
                 );
             }
 
+            // An empty set needs to be reported only to replace one that had links.
             let is_due = epoch.is_some() && !(is_clear && links.0.is_empty());
+            // The command comes from no request, so it holds no part of the memory budget.
             let no_memory_permit = None;
             // After a failure, `reported` stays as it is, so the next iteration tries again.
             if is_due
@@ -334,7 +340,8 @@ impl FailureDetector {
         // interval.
         self.step(Input::Tick { view, is_blocked: challenged.is_some_and(|since| now >= since + self.interval / 2) });
         let machine = self.machine.lock();
-        // A member may only seem late because this node does not receive its probes.
+        // A member is a node that probes the active controller. It may only seem late because this node does not
+        // receive its probes.
         if challenged.is_none() && machine.has_late_member() {
             self.challenged.set(Some(now));
         }

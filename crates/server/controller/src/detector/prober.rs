@@ -1,4 +1,6 @@
-//! Sends the probes for one target, on a connection that carries nothing else.
+//! Sends the failure detector's probes for one target, on a connection that carries nothing else.
+//!
+//! A target is the listener of another broker or controller. The detector ticks once per probe interval.
 
 use replica_manager::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use types::ErrorCode;
@@ -14,13 +16,17 @@ const REDIAL: u32 = 2;
 const BACKOFF: u32 = 3;
 
 impl FailureDetector {
-    /// Probes a target once per tick of the detector, and passes the responses to its state machine (`step`). The
-    /// machine infers a failure from their absence. `UNREACHABLE` and `TIMEOUT` count probe intervals.
+    /// Probes a target once per tick, and passes the responses to the detector's state machine (`step`), which infers a
+    /// failure from their absence. The detector stops this task when it no longer has the target.
+    ///
+    /// The constants count probe intervals. `TIMEOUT` is the failure timeout. `UNREACHABLE` is four times as long, and
+    /// limits the wait for one response.
     pub(super) async fn probe_forever(&self, target: Target) {
         let mut connection_kept = None;
         let mut failures = 0u32;
         loop {
             let sent = self.clock.monotonic();
+            // Created before the probe, so that a tick during a slow probe is not missed.
             let next_tick = self.ticked.notified();
             let result = tokio::select! {
                 biased;
@@ -32,21 +38,25 @@ impl FailureDetector {
                 Ok((connection, response)) => {
                     connection_kept = Some(connection);
                     failures = 0;
-                    // The response can renew this broker's lease, without which it may not acknowledge writes. The
-                    // grant names a metadata offset, which is compared with the one that this node has applied.
+                    // A response of the active controller can grant this broker a lease, without which it may not
+                    // acknowledge writes. The lease counts from `sent`, and starts only when this node has applied the
+                    // metadata up to the offset that the grant names.
                     let published = self.cluster.published_offset();
                     self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
                     self.step(Input::Responded { target, sent, response });
                 }
-                // The peer runs Apache Kafka or has the detector turned off, so its silence will mean nothing.
+                // The peer runs Apache Kafka or has the detector turned off, so its silence will mean nothing. If it is
+                // the controller, it grants no leases, so the lease gets no end.
                 Err(PeerError::Unsupported(_)) => {
                     self.renew_ack_lease(|grants| grants.unsupported(target));
                     self.step(Input::Unsupported(target));
                     // A starting broker waits until each other broker has probed it or has turned out to take no part.
                     self.contacted.notify_one();
                 }
-                // Each attempt would cost the peer a failed login or a line in its audit log.
+                // The pause is long, because each attempt costs the peer a failed authentication or an audit log line.
                 Err(PeerError::Misconfigured(_)) => tasks::sleep(self.interval * UNREACHABLE).await,
+                // Other errors are not reported to the state machine, which notices the missing responses itself. There
+                // is at most one probe per interval, so `failures` can be compared with `TIMEOUT`.
                 Err(_) if failures >= TIMEOUT => tasks::sleep(self.interval * BACKOFF).await,
                 Err(_) => failures += 1,
             }
@@ -85,6 +95,7 @@ impl FailureDetector {
 
     /// One probe and its response. Both travel in a tagged field of ApiVersions.
     async fn exchange(&self, target: Target, mut peer: Connection) -> Result<(Connection, ProbeResponse), PeerError> {
+        // `At` means that another node is the active controller.
         let follows = matches!(self.kraft.active().get(), ActiveController::At { .. });
         // A voter returns the stamp of the controller's last response. A majority of such stamps confirms to the
         // controller that it is still active and may grant leases.

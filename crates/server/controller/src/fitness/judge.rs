@@ -1,4 +1,5 @@
 //! Turns symptoms into problems: a symptom must last to count, and a node must stay well for a while to return.
+//! The node reports its problems to the controller, which moves leaderships and ISR memberships to fitter replicas.
 //!
 //! ```text
 //!  fit ─▶ suspected ─▶ confirmed ⇄ recovering ─▶ fit
@@ -23,7 +24,9 @@ const RELAPSE_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub struct Symptom {
     pub cause: Cause,
+    /// The id of the affected log directory. Zero if it has all replicas, or if the cause is not a disk.
     pub directory: Uuid,
+    /// The path of that directory. Empty if the cause is not a disk.
     pub path: Str,
     /// How long it has lasted.
     pub age: Duration,
@@ -45,13 +48,12 @@ impl Judge {
         Judge { timeout, problems: BTreeMap::new(), hold: FIRST_HOLD, last_unfit: None }
     }
 
-    /// Returns the problems, the established ones first.
-    /// A problem is established if it is confirmed or recovering, and so more than a suspicion. `symptoms` are all that
-    /// the node has at this moment.
+    /// Takes all symptoms that the node has at this moment, and returns its problems. The established ones come first:
+    /// those that are confirmed or recovering, and so more than a suspicion.
     pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
         let was_confirmed = self.problems.values().any(|(problem, _)| problem.stage == Stage::Confirmed);
-        // An established problem stays as recovering until `hold` has passed. The loop below confirms it again if its
-        // symptom has lasted long enough, and adds the suspicions again.
+        // Suspicions are dropped. An established problem becomes recovering, and stays while it has a symptom or until
+        // `hold` has passed. The loop below confirms problems and adds suspicions from the current symptoms.
         self.problems.retain(|(cause, path), (problem, confirmed_at)| {
             let is_present = symptoms.iter().any(|symptom| symptom.cause == *cause && symptom.path == *path);
             let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
@@ -71,7 +73,7 @@ impl Judge {
         }
 
         let mut problems: Vec<Problem> = self.problems.values().map(|(problem, _)| problem.clone()).collect();
-        // The node has just become unfit, so the time for which it will be held back is chosen now.
+        // The node has just got a confirmed problem, so `hold` is chosen now: how long a problem outlasts its symptom.
         if !was_confirmed && problems.iter().any(|problem| problem.stage == Stage::Confirmed) {
             let is_relapse = self.last_unfit.is_some_and(|at| now < at + RELAPSE_WITHIN);
             self.hold = if is_relapse { (self.hold * 2).min(MAX_HOLD) } else { FIRST_HOLD };
@@ -80,7 +82,7 @@ impl Judge {
             self.last_unfit = Some(now);
         }
 
-        // A report has a limited size, and the suspicions are dropped first.
+        // A report has a limited size, and the suspicions are dropped first. This sorts as `sort_by_key` does.
         problems.shared_sort_by_key(|problem| !problem.is_established());
         problems.truncate(MAX_PROBLEMS);
         problems
@@ -90,7 +92,7 @@ impl Judge {
     fn timeout_of(&self, cause: Cause) -> Duration {
         match cause {
             Cause::HungDisk | Cause::DeniedStore => self.timeout,
-            // The free space is no guess, and reading it has taken up to a second.
+            // A lack of free space is measured and not inferred, and the measurement is already up to a second old.
             Cause::FullDisk => self.timeout / 2,
             // A metadata fetch that was lost is repeated after two seconds.
             Cause::StaleMetadata => self.timeout + self.timeout / 5,

@@ -1,4 +1,5 @@
-//! Sends this node's report to the controllers, on connections that carry nothing else.
+//! Sends this node's fitness report to the controllers, on connections that carry nothing else. The report lists the
+//! problems that keep the node from working, so that the active controller can move its leaderships elsewhere.
 //!
 //! A fit node reports to the active controller. A node with a problem reports to all of them, because its metadata
 //! thread may be blocked and then does not learn of an election.
@@ -16,7 +17,8 @@ use super::{Fitness, LIFETIME, Verdict};
 use crate::kraft::ActiveController;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A connection without a response for this long is replaced. The last report outlives that.
+/// A connection without a response for this long is replaced. The controller's copy of the last report is valid for
+/// longer (`LIFETIME`).
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_250);
 /// The pause after a rejection, which each attempt would repeat.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(10);
@@ -51,8 +53,8 @@ impl Fitness {
     fn targets(&self, active: &ActiveController) -> BTreeMap<NodeId, Address> {
         let verdict = self.verdict.load();
         let mut targets = self.controllers();
-        // While the node is fit and gets responses, their sender is enough. Otherwise it tries all controllers, early
-        // enough to find the active one before the verdict expires.
+        // While the node is fit and gets responses, it reports only to the controller that sends them. Otherwise it
+        // tries all controllers, early enough to find the active one before the verdict expires.
         if self.own.load().problems.is_empty() && verdict.is_younger(LIFETIME / 2, self.clock.monotonic()) {
             targets.retain(|id, _| verdict.source.is_some_and(|(source, ..)| source == *id));
         }
@@ -119,7 +121,9 @@ impl Fitness {
         }
     }
 
-    /// Sends the report in a tagged field of ApiVersions. Returns the connection for the next one, and the response.
+    /// Sends the report in a tagged field of ApiVersions, on the connection `kept` from the last report if there is
+    /// one. Returns the connection for the next report, and the response. An error closes the connection. After
+    /// `Unsupported` and `Misconfigured`, the caller also pauses.
     async fn send(&self, address: &Address, kept: Option<Connection>) -> Result<(Connection, FitnessData), PeerError> {
         // A connection whose SASL session is about to end is replaced.
         let mut peer = match kept.filter(|peer| !peer.is_expiring()) {
@@ -130,6 +134,7 @@ impl Fitness {
             }
         };
         let unsupported = PeerError::Unsupported(Api::ApiVersions);
+        // A controller that runs Apache Kafka does not know the report.
         if !peer.is_vltava() {
             return Err(unsupported);
         }
@@ -138,12 +143,16 @@ impl Fitness {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
+        // `own` is the result of the latest self-check. The controller rejects a report with another cluster's id.
         let report = FitnessData::of([(&self.id, &*self.own.load_full())]);
         request.set_fitness(&FitnessData { cluster_id: self.cluster_id.clone(), ..report });
         let response = tasks::timeout(RESPONSE_TIMEOUT, peer.ask(&request)).await.ok_or(PeerError::TimedOut)??;
+        // The controller's response is in a tagged field too. If that cannot be read, the controller does not support
+        // reports.
         let response = response.fitness().map_err(|_| unsupported)?;
         match ErrorCode::from_code(response.error_code) {
-            // A controller that has just started rejects all but super users for a moment.
+            // These two errors are temporary, so the connection is kept, and `learn` ignores the response. A standby
+            // controller may become active, and one that has just started rejects all but super users for a moment.
             ErrorCode::None | ErrorCode::NotController | ErrorCode::ClusterAuthorizationFailed => Ok((peer, response)),
             code => Err(PeerError::Misconfigured(code.to_string())),
         }
@@ -163,6 +172,8 @@ impl Fitness {
         if response.is_resigning && controller != self.id && self.kraft.status().report().is_voter {
             self.kraft.leader_lost(controller, epoch);
         }
+        // The response lists only nodes with problems. `has_fit_peer` means that another active broker is free of this
+        // node's worst problem.
         let mut others = response.reports();
         others.remove(&self.id);
         self.verdict.store(Arc::new(Verdict {

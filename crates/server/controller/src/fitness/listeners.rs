@@ -44,7 +44,8 @@ impl Fitness {
         }
     }
 
-    /// Periodically connects to each other controller that runs, which its recent fitness report shows.
+    /// Periodically connects to each other controller that runs, and stores the failures. Every running node sends the
+    /// active controller fitness reports, which say whether it can work, so a recent report shows that it runs.
     async fn keep_testing(&self) {
         let mut pause = SHORT_INTERVAL;
         loop {

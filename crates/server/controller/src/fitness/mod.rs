@@ -47,13 +47,18 @@ pub struct Fitness {
     cluster_id: Str,
     clock: Clock,
     cluster: MetadataCache,
+    /// The handle of this node's member of the metadata quorum.
     kraft: Kraft,
+    /// Connects to the other nodes.
     peers: Peers,
+    /// This node's report from its last self-check.
     own: ArcSwap<Report>,
     verdict: ArcSwap<Verdict>,
+    /// On a controller, the latest report of each node.
     table: table::Table,
+    /// The controllers that run, but whose listeners do not respond.
     unreachable: Mutex<Vec<UnreachableController>>,
-    /// The own report is due.
+    /// Signals that a self-check has ended, so this node's report is due.
     checked: Notify,
 }
 
@@ -106,12 +111,14 @@ impl Fitness {
     }
 
     /// Sends the reports, and acts on those of all nodes while this one is the active controller.
+    /// The active controller also tests whether it reaches the other controllers' listeners.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(biased; self.clone().report_forever(), self.inform_controller(), self.test_listeners());
     }
 
-    /// Stores the result of a self-check, and sends it.
-    /// `passed` are the causes of other nodes' problems for which this node has tested itself with success.
+    /// Stores the result of a self-check, and wakes the tasks that send it. `passed` are the causes of other nodes'
+    /// problems for which this node has tested itself with success. `metadata_disk_hangs` keeps this node's controller
+    /// from acting on reports, because its write would block.
     pub fn publish(&self, problems: Vec<Problem>, passed: Vec<Cause>, metadata_disk_hangs: bool) {
         self.own.store(Arc::new(Report { broker_epoch: self.cluster.broker_epoch(), problems, passed }));
         self.table.set_metadata_disk_hangs(metadata_disk_hangs);
@@ -142,7 +149,8 @@ impl Fitness {
             && self.cluster.published_offset() < self.committed_offset()
     }
 
-    /// Would this broker hold up an ISR that it joined?
+    /// Does another broker have a problem that stops all of its replicas, such as a hung disk? It would then hold up an
+    /// ISR that it joined.
     #[inline]
     pub fn is_stopped(&self, broker: NodeId) -> bool {
         let verdict = self.verdict.load();
@@ -153,7 +161,8 @@ impl Fitness {
     /// Must this node test itself, because another one has or suspects this cause?
     /// The controller moves work only to nodes that do not share the cause.
     pub fn is_in_question(&self, cause: Cause) -> bool {
-        // A disk that is only nearly full has no path. It is reported in response to a full one.
+        // A `FullDisk` problem without a path is a disk that is only nearly full. A node reports that as the result of
+        // its own test, so it starts no further tests.
         let counts =
             |problem: &Problem| problem.cause == cause && !(cause == Cause::FullDisk && problem.path.is_empty());
         let verdict = self.verdict.load();

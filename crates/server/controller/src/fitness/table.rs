@@ -1,5 +1,6 @@
-//! The controllers' side: the latest report of each node. The active controller acts on them, and resigns if its own
-//! disk hangs. The others only store them, so that a successor knows the unfit nodes at once.
+//! The controllers' side of the fitness reports, in which a node lists the problems that keep it from working, such as
+//! a hung disk. Each controller keeps the latest report of each node. The active one acts on them, and resigns if its
+//! own disk hangs. The others only store them, so that a successor knows the unfit nodes at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(super) struct Table {
     reports: Mutex<BTreeMap<NodeId, (Report, Duration)>>,
     changed: Notify,
     metadata_disk_hangs: AtomicBool,
+    /// The last epoch in which this controller has submitted its resignation.
     resigned: Mutex<Option<LeaderEpoch>>,
 }
 
@@ -73,7 +75,7 @@ impl Fitness {
         if request.cluster_id != self.cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        // A request holds one report, under its sender's id.
+        // A request holds one report, under its sender's id. This node's own report does not come over the network.
         let sender = request.reports().pop_first().filter(|(node, _)| *node != self.id);
         sender.map(|(node, report)| self.receive(node, report)).ok_or(ErrorCode::InvalidRequest)
     }
@@ -92,6 +94,7 @@ impl Fitness {
         if is_resigning && self.table.resigned.lock().replace(controller_epoch) != Some(controller_epoch) {
             self.kraft.resign(controller_epoch);
         }
+        // `has_fit_peer` tells the sender whether another active broker is free of its worst problem.
         FitnessData {
             controller_epoch,
             committed_offset: self.kraft.status().report().high_watermark - 1,
@@ -105,7 +108,8 @@ impl Fitness {
     fn must_resign(&self, reports: &Reports) -> bool {
         // `passed` lists the causes for which a node has tested itself with success.
         let works = |id: &&NodeId| reports.get(*id).is_some_and(|report| report.passed.contains(&Cause::HungDisk));
-        // The others must be a majority without this node. With fewer than two voters, `max(2)` still requires two.
+        // `own` is this node's report, and `controllers` are the other controllers. They must be a majority without
+        // this node. With fewer than two voters, `max(2)` still requires two.
         self.own
             .load()
             .problems
@@ -116,6 +120,7 @@ impl Fitness {
 
     /// Passes the reports to this node's controller while it is the active one.
     pub(super) async fn inform_controller(&self) {
+        // These two are the active controller and the reports as of the last round of the loop.
         let mut known_controller = ActiveController::Unknown;
         let mut known_reports = Reports::new();
         let mut tests_due = None;
@@ -128,8 +133,8 @@ impl Fitness {
                 () = tasks::sleep(REPEAT_INTERVAL), if !known_reports.is_empty() => {}
             }
 
-            // A broker's problem makes the others test themselves for its cause. Wait up to `TEST_SKEW` for their
-            // results.
+            // A broker's problem makes the others test themselves for its cause, such as a hung disk. Wait up to
+            // `TEST_SKEW` for their results, so that the controller sees all brokers that can take over the work.
             while are_tests_incomplete(&self.table.recent(self.clock.monotonic())) {
                 let due = *tests_due.get_or_insert_with(|| tasks::now() + TEST_SKEW);
                 if tasks::now() >= due || tasks::timeout_at(due, self.table.changed.notified()).await.is_none() {
@@ -142,8 +147,8 @@ impl Fitness {
             // The deadline stays while the tests are incomplete, so that the same tests are not awaited again.
             tests_due = tests_due.filter(|_| are_tests_incomplete(&reports));
             if self.table.metadata_disk_hangs.load(Ordering::Relaxed) {
-                // A decision would block the metadata thread in its write, and the controller could not resign. A mere
-                // suspicion leads to no decision.
+                // For a confirmed problem, the controller moves work off the node. The write of that decision would
+                // block the metadata thread, and the controller could not resign. A mere suspicion moves nothing.
                 let problems = reports.values_mut().flat_map(|report| &mut report.problems);
                 for problem in problems.filter(|problem| problem.stage == Stage::Confirmed) {
                     problem.stage = Stage::Suspected;
@@ -153,6 +158,7 @@ impl Fitness {
             // An empty table is submitted only to withdraw earlier reports.
             if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known_reports.is_empty()) {
                 let command = Command::SetFitness(FitnessReports(Arc::new(reports.clone())));
+                // `None` means that the command is not charged to the memory budget of client requests.
                 if self.kraft.ask_controller(command, None).await.is_err() {
                     // The old reports stay known, so that an empty table is also submitted again.
                     known_reports.append(&mut reports);

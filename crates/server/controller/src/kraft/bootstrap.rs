@@ -17,10 +17,12 @@ use types::CLUSTER_METADATA;
 
 use super::inspect::check_level;
 
-/// The bootstrap records in a metadata log directory, or the defaults if it has none.
+/// The bootstrap records in a metadata log directory. If it has none, the result is the latest metadata version with
+/// its default feature levels.
 pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
     let mut bootstrap = Bootstrap::of_version(MetadataVersion::LATEST);
-    // A corrupt snapshot matters only while it is the latest one, and `inspect` rejects it then.
+    // An unreadable snapshot counts as empty here. It matters only while it is the latest one, and the check of the
+    // directory at startup (`inspect`) rejects it then.
     let mut records = initial_snapshot(disk, directory).unwrap_or_default().records;
     let path = directory.join(BOOTSTRAP);
     if records.is_empty() {

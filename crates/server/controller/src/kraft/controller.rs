@@ -55,8 +55,8 @@ impl Active {
         self.ledger.deadline(&self.soft)
     }
 
-    /// Decides a command. `log_end` is the end of the log without the drafts.
-    /// `reply` gets the response once the records are committed. It is `None` for the driver's own commands.
+    /// Decides a command. `log_end` is the end of the log without the drafts, the decisions that are not appended yet.
+    /// `reply` gets the response once the records are committed. It is `None` if no caller waits for one.
     pub(super) fn decide(
         &mut self,
         mut command: Command,
@@ -64,7 +64,8 @@ impl Active {
         log_end: Offset,
         now: Now,
     ) {
-        // These commands need the offset that their first record will get, which only the driver knows.
+        // The state machine does not know offsets. With the offset of the command's first record, it can tell when a
+        // broker has read its registration, and when all brokers have read the records of a controlled shutdown.
         let next_offset = log_end + self.drafted_records as Offset;
         match &mut command {
             Command::RegisterBroker(register)
@@ -75,6 +76,7 @@ impl Active {
             }
             _ => {}
         }
+        // The cause serves only the log lines about what the decision changes.
         let cause = Cause::of(&command);
         // A ticket assigns responses to requests. The controller responds at once and only once, so any ticket will do.
         let ticket = 0;
@@ -127,7 +129,8 @@ impl Active {
         }
     }
 
-    /// `image` has all records of the log. Without drafts it equals the controller's own, which then takes no memory.
+    /// Replaces the controller's image with a clone of `image`, which has all records of the log, so that both share
+    /// their memory. With drafts the two differ, and nothing happens.
     pub(super) fn share_image(&mut self, image: &ClusterImage) {
         if self.drafts.is_empty() {
             self.ledger.share_image(image);
@@ -137,8 +140,7 @@ impl Active {
     /// Replies to the commands whose records are committed.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         while let Some((end, answer, reply)) = self.waiting.pop_front_if(|(end, ..)| *end <= high_watermark) {
-            // The client may have disconnected.
-            // The response names the last metadata offset that includes the command's effect.
+            // The offset is the last one that the response depends on. The send fails if the client has disconnected.
             let _ = reply.send(Ok((answer, end - 1)));
         }
     }

@@ -92,12 +92,15 @@ pub struct Driver {
     catch_up_to: Option<Offset>,
     /// The end of the last image that the publisher was offered.
     offered_end: Offset,
+    /// The topics that committed records have deleted since that image.
     deleted_topics: Vec<Uuid>,
     requests: BTreeMap<Ticket, oneshot::Sender<Result<Response, ErrorCode>>>,
     next_ticket: Ticket,
     /// Bytes of the log after the last snapshot.
     since_snapshot: u64,
+    /// The bookkeeping for the metrics.
     notes: Notes,
+    /// Limits the log lines about changes of the quorum role.
     role_lines: RateLimitedLog,
     /// Set by a shutdown: when the driver ends at the latest.
     stop_by: Option<Duration>,
@@ -219,6 +222,7 @@ impl Driver {
         self.activate_if_ready();
         self.announce_controller();
         self.decide_queued();
+        // This runs the controller's timers, such as the end of a broker's session.
         self.expire_if_due();
         self.write()?;
         // The driver is blocked while a write that the quorum needs fails on a full disk. It publishes nothing then.
@@ -226,10 +230,12 @@ impl Driver {
             return Ok(());
         }
 
+        // The committed position is stored so that the quorum can recognize an unrelated log after a restart.
         self.store_committed();
         self.offer_committed();
         self.notes.publish_status(&self.machine, self.parts.kraft.status());
         if let Some(active) = &mut self.active {
+            // This responds to the commands whose records are committed.
             active.committed(self.committed_end);
             // Without uncommitted records both images are equal, so one copy in memory is enough.
             if self.uncommitted.is_empty() {
@@ -263,7 +269,7 @@ impl Driver {
             QuorumMessage::Input(input) => (input, None),
         };
 
-        // The driver notes what it needs of the input for itself.
+        // Some inputs also change the driver's own state.
         match &input {
             Input::Response { result: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
                 // A high watermark counts as the goal for catching up only if it refers to this node's log: the
@@ -271,6 +277,7 @@ impl Driver {
                 let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
                 let is_usable = is_related && fetch.diverging.is_none();
                 self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));
+                // The leader passes on which voter has slow fsyncs, and each voter reports its own in the next arm.
                 let slow_fsync = sender.as_ref().and_then(LogSummary::slow_fsync);
                 self.parts.kraft.0.slow_fsyncs.leader_reported(slow_fsync, self.parts.clock.monotonic());
             }
@@ -278,6 +285,7 @@ impl Driver {
                 let took = sender.as_ref().and_then(LogSummary::slow_fsync).map(|(_, took)| took);
                 self.parts.kraft.0.slow_fsyncs.follower_reported(fetch.replica.id, took, self.parts.clock.monotonic());
             }
+            // The hint can arrive several times, and is logged once for each epoch.
             &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
                 self.lost_epoch = Some(epoch);
                 tracing::info!(
@@ -327,6 +335,7 @@ impl Driver {
                 self.deactivate();
                 // Dropping the senders fails the requests that wait.
                 self.requests.clear();
+                // This schedules another attempt at the write.
                 return self.disk_is_full();
             }
             Err(failure) => return Err(failure.into()),
@@ -370,23 +379,31 @@ impl Driver {
         self.share_summary();
     }
 
-    /// Carries out one output. Returns the input that reports its result, if it has one at once.
+    /// Carries out one output of the quorum's state machine, which does no I/O itself. Returns the input that reports
+    /// its result, if it has one at once.
     fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, AppendFailure> {
         match output {
+            // This writes and fsyncs the file `quorum-state`, which must precede every later output.
             Output::Persist(state) => self.persist(&state)?,
+            // The quorum's own control records, such as a leader change, which it writes as the leader.
             Output::AppendControl { base_offset, epoch, records } => {
                 self.log.append_control(base_offset, epoch, &records, self.now().wall_ms)?;
             }
             Output::Append(batches) => self.append_fetched(&batches)?,
             Output::Truncate { end_offset } => {
+                // `write_blocking` reports the write's duration to the state machine, so that it does not take the
+                // pause for the silence of its peers.
                 self.write_blocking(|log| log.truncate(end_offset))?;
                 self.on_disk_end = self.on_disk_end.min(self.log.end());
                 self.uncommitted.retain(|(offset, _)| *offset < end_offset);
                 self.notes.truncated(end_offset);
             }
+            // The result is `None` if a disk worker does the fsync and reports it later.
             Output::Sync { end_offset, epoch } => return Ok(self.sync(end_offset, epoch)?),
+            // The response or the failure arrives later, as an input with the same correlation id.
             Output::Send { correlation, to, request } => self.network.send(correlation, to, request),
             Output::Respond { ticket, response } => {
+                // The ticket identifies a waiting request. If its peer has gone, the records need not be read.
                 if let Some(reply) = self.requests.remove(&ticket).filter(|reply| !reply.is_closed()) {
                     // The peer may disconnect meanwhile.
                     let _ = reply.send(response.and_then(|response| self.with_content(response)));
@@ -402,9 +419,11 @@ impl Driver {
             Output::LostLeadership { epoch } => {
                 // The change of the role is logged with its reason.
                 tracing::debug!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
+                // This stops the controller. Commands whose records are not committed fail with `NOT_CONTROLLER`.
                 self.deactivate();
             }
             Output::LeaderChanged { epoch, leader_id } => {
+                // These calls only update the metrics and the history that the node reports.
                 self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
                 if let Some(leader) = leader_id {
                     self.parts.kraft.status().history.quorum_leader(leader, epoch, self.parts.clock.now_ms());
@@ -428,15 +447,15 @@ impl Driver {
         Ok(None)
     }
 
-    /// Logs an alarm. An error means that the node must stop.
-    /// An alarm is an abnormal condition that the quorum reports. `left_out` counts the lines that the rate limit has
-    /// suppressed.
+    /// Logs an abnormal condition that the quorum reports. An error means that the node must stop. `left_out` counts
+    /// the lines that the rate limit has suppressed.
     fn report(&self, alarm: &Alarm) -> Result<(), String> {
         static FOREIGN: RateLimitedLog = RateLimitedLog::new();
         static UNEXPECTED: RateLimitedLog = RateLimitedLog::new();
         let now = self.parts.clock.monotonic();
         match alarm {
-            // This sole voter was meant to join the other quorum. The marker file prevents further starts.
+// The leader of another quorum with the same cluster id has contacted this sole voter, which was meant to
+// join that quorum. The marker file prevents further starts.
             Alarm::ForeignLeader { .. } if self.parts.names_other_controllers => {
                 return Err(self.log.mark_foreign_quorum(alarm));
             }
@@ -520,8 +539,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Hands the committed image to the publisher. An image that it has not taken yet is replaced.
-    /// The publisher is the thread that applies metadata to the broker's replicas and caches.
+    /// Hands the committed image to the publisher, the thread that applies metadata to the broker's replicas and
+    /// caches. An image that it has not taken yet is replaced. Nothing is offered until this node has caught up.
     fn offer_committed(&mut self) {
         if self.catch_up_to.is_none_or(|end| self.committed_end < end) || self.offered_end == self.committed_end {
             return;
@@ -563,6 +582,7 @@ impl Driver {
             }
             Ok(())
         });
+        // The installation continues, because the read only finds topics that may have been deleted.
         if let Err(error) = read {
             tracing::warn!(%error, "cannot read the metadata log that the leader's snapshot replaces");
         }

@@ -1,4 +1,6 @@
 //! The controller's log lines (logger `metadata`): fencing, elections and ISR changes, each with its reason.
+//!
+//! A decision is the set of metadata changes that the controller makes for one command or timer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -72,8 +74,10 @@ pub(super) enum Cause {
     Heartbeat(NodeId),
     Shutdown(NodeId),
     Disconnect(NodeId),
+    /// The followers cannot reach a leader.
     Unreachable,
     AlterPartition(NodeId),
+    /// A broker has reported a problem of its own, such as a hung disk.
     Unfit,
     Timer,
     Request,
@@ -86,6 +90,7 @@ impl Cause {
             Command::RegisterBroker(registration)
             | Command::ReplaceBroker(registration, _)
             | Command::ReplaceIntactBroker(registration, _) => Cause::Registration(registration.broker_id),
+            // A broker that is shutting down attaches no log report, so `HeartbeatWithLogs` needs no such arm.
             Command::BrokerHeartbeat(request) if request.want_shut_down => Cause::Shutdown(request.broker_id),
             Command::BrokerHeartbeat(request) | Command::HeartbeatWithLogs(request, _) => {
                 Cause::Heartbeat(request.broker_id)
@@ -152,6 +157,7 @@ impl EventLog {
             let leader = new.leader;
             let epoch = new.leader_epoch;
             if is_info {
+                // `info_up_to!` logs at INFO up to the limit, and at DEBUG beyond it.
                 info_up_to!(lines, MAX_LINES_PER_MINUTE, now, target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
             } else {
                 tracing::debug!(target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
@@ -159,7 +165,8 @@ impl EventLog {
         }
     }
 
-    /// Logs one line for each kind of change.
+    /// Logs one line for each kind of change that a decision has made. Elections and ISR changes get one only if the
+    /// decision is too large for a line about each partition.
     fn log_summaries(&self, changes: &[Change<'_>], reason: &str, now: Duration) {
         // A catch-up gets no summary, because the leader logs one.
         for kind in [Kind::Election, Kind::Isr, Kind::UncleanElection, Kind::Offline] {
@@ -168,6 +175,8 @@ impl EventLog {
                 continue;
             };
 
+            // The list prints as `orders (50 partitions), users-0`. `leaders` counts the partitions by their new
+            // leader.
             let mut names = PartitionList::default();
             let mut leaders = BTreeMap::<NodeId, usize>::new();
             for change in of_kind() {
@@ -178,13 +187,14 @@ impl EventLog {
             let partitions = names.count();
             let names = names.to_string();
             match kind {
-                // No limit may hide these two.
+                // These two are warnings, and bypass the rate limit.
                 Kind::UncleanElection => {
                     tracing::warn!(target: "metadata", partitions, reason, names, "unclean leader election");
                 }
                 Kind::Offline => {
                     tracing::warn!(target: "metadata", partitions, reason, names, "partitions went offline");
                 }
+                // `info_up_to!` logs at INFO up to the rate limit, and at DEBUG beyond it.
                 Kind::Election if changes.len() > MAX_PARTITION_LINES => {
                     info_up_to!(self.elections, MAX_LINES_PER_MINUTE, now, target: "metadata", partitions, reason, per_leader = ?leaders, ?smallest_isr, names, "elected leaders");
                 }
@@ -199,6 +209,7 @@ impl EventLog {
 }
 
 /// The partitions whose leader or ISR differs between the images.
+/// New and deleted partitions are left out.
 fn changed_partitions<'a>(
     changes: &'a Changes,
     before: &'a ClusterImage,

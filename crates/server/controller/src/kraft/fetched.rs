@@ -15,7 +15,8 @@ pub(super) struct Fetched {
     pub(super) last_ms: TimestampMs,
 }
 
-/// Checks the CRC of every batch and decodes every record. An incomplete batch at the end is left out.
+/// Checks the CRC of every batch and decodes every record, so that no unreadable record is appended to the log. An
+/// incomplete batch at the end is left out, because the size limit of a fetch can cut a response within a batch.
 pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
     let mut fetched = Fetched::default();
     let mut length = 0;
@@ -46,7 +47,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
                 // A control record of an unknown type is skipped.
                 info.control.extend(ControlRecord::read(&key, value).map_err(|error| invalid(&error))?);
             } else {
-                // The record is decoded only as a check. The driver reads it from the disk when it is committed.
+                // The record is decoded only as a check. The node reads it from its log again when it is committed.
                 internal_records::metadata::decode(value).map_err(|error| invalid(&error))?;
                 fetched.records += 1;
             }

@@ -22,18 +22,21 @@ const COMMITTED_FILE: &str = "vltava-committed";
 const MAX_FILE_BYTES: usize = 256;
 
 impl MetadataLog {
-    /// Adds the identity and the committed positions to the facts of a replayed log.
-    /// The origin in the identity is the checksum of the log's first batch. Its completeness says whether the log has
-    /// every record that this node has acknowledged.
+    /// Adds the identity and the committed positions to `replayed.facts`, from which the quorum starts. The identity
+    /// consists of the origin, which is the checksum of the log's first batch, and of whether the log has every record
+    /// that this node has acknowledged. A committed position beyond the log's end shows that the log has lost records.
     pub(super) fn read_identity(&self, replayed: &mut Replayed) -> Result<(), String> {
         let facts = &mut replayed.facts;
         facts.identity = read_identity_file(&self.disk, &self.path)?;
         let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
+        // A missing or torn file adds no position.
         facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
-        // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed. So the last
-        // record proves that the LeaderChange record of its epoch is committed.
+        // A controller, also Apache Kafka's, writes metadata records only when the start of its epoch is committed. So
+        // the last one, at the offset `last`, proves that the LeaderChange record of its epoch is committed. `last` is
+        // `None` if no metadata record follows the snapshot, and then no epoch is found.
         let last = replayed.last_record;
         let start = facts.epochs.iter().rfind(|epoch| Some(epoch.start_offset) < last);
+        // The checksum exists only if the log still has the epoch's first batch, and that has a LeaderChange record.
         let start = start.filter(|start| self.epoch_checksum(start.start_offset).is_some());
         facts.committed.extend(start.map(|start| EpochEnd { epoch: start.epoch, end_offset: start.start_offset + 1 }));
         Ok(())
@@ -43,6 +46,7 @@ impl MetadataLog {
         let completeness = match identity.completeness {
             Completeness::New => "new",
             Completeness::Complete => "complete",
+            // `CatchingUp` is the only other variant, but the enum is non-exhaustive.
             _ => "catching-up",
         };
         self.write_file(IDENTITY_FILE, format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0)).as_bytes())

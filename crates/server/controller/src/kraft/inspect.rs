@@ -82,16 +82,20 @@ pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<()
 fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result<(), String> {
     let partition = TopicPartition::new(CLUSTER_METADATA, 0);
     let path = directory.join(partition.to_string());
+    // A node that has never run may have no metadata log yet.
     if !disk.exists(&path) {
         return Ok(());
     }
 
-    // These files are read only to find errors that would stop the start.
+    // These files are read only to find errors that would stop the start. The first is a marker left by a sole voter
+    // when the leader of another quorum with the same cluster id has contacted it. The second has the checksum of the
+    // log's first batch, and says whether the log has all records that this node has acknowledged.
     foreign::check_no_foreign_quorum(disk, &path)?;
     identity::read_identity_file(disk, &path)?;
     read_quorum_state(disk, &path)?;
 
     let entries = disk.list(&path).map_err(|error| unreadable(&path, &error))?;
+    // A checkpoint is a snapshot's file. Its name has the snapshot's id, and shows whether the file is complete.
     let names = entries.iter().filter_map(|entry| CheckpointName::parse(&entry.name));
     if let Some(latest) = names.filter(|name| name.stage == Stage::Complete).map(|name| name.id).max() {
         stream_checkpoint(disk, &path.join(latest.file_name()), &mut |record| found.take(record))?;
@@ -103,8 +107,8 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
     // The snapshot must reach the start of the log, or records would be missing.
     check_start(&path, segments.keys().next().copied().unwrap_or(0), found.snapshot_end)?;
 
-    // Below `flushed`, recovery trusts the log and repairs nothing. A clean shutdown can make it `Offset::MAX`. Without
-    // a readable checkpoint, recovery trusts nothing.
+    // `flushed` is the log's recovery point, below which recovery trusts the log and repairs nothing. A clean shutdown
+    // can make it `Offset::MAX`. If it cannot be read, recovery trusts nothing.
     let flushed = trusted_end(disk, directory, &partition).unwrap_or(0);
     // The read starts in the segment in which the snapshot ends.
     let first = segments.range(..=found.snapshot_end).next_back().map_or(0, |(base, _)| *base);
@@ -146,6 +150,7 @@ fn read_segment(
                 }
             }
         };
+        // `next` is the offset at which the corruption begins.
         return if (from..flushed).contains(&next) { Err(corruption_message(path, &damage)) } else { Ok(false) };
     }
     Ok(true)

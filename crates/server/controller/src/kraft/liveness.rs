@@ -43,7 +43,7 @@ impl Liveness {
         Liveness { node, kraft, cluster, open: Mutex::default() }
     }
 
-    /// A connection with ClusterAction carries this broker's heartbeats or metadata fetches.
+    /// Counts a connection with ClusterAction that carries this broker's heartbeats or metadata fetches.
     pub fn attach(self: &Arc<Liveness>, broker: NodeId) -> Presence {
         *self.open.lock().entry(broker).or_default() += 1;
         Presence { liveness: self.clone(), broker }
@@ -65,7 +65,8 @@ impl Liveness {
     /// Asks the controller to fence this registration of a broker, unless the broker is this node or has a connection.
     async fn fence_if_absent(&self, broker_id: NodeId, broker_epoch: i64) {
         if broker_id != self.node && !self.open.lock().contains_key(&broker_id) {
-            // If this fails, the broker's session timeout applies.
+            // If this fails, the broker's session timeout applies. `None` means that the command holds no part of the
+            // memory budget for requests.
             let _ =
                 self.kraft.ask_controller(Command::FenceBroker(FenceBroker { broker_id, broker_epoch }), None).await;
         }
@@ -93,13 +94,14 @@ impl Presence {
         let broker = self.broker;
         // Dropping the presence removes this connection from the count.
         drop(self);
-        // The epoch is taken now, so that the hint cannot fence a process that registers during the grace period.
+        // The broker epoch is read now, so that the hint cannot fence a process that registers during the grace period.
         let epoch = liveness
             .cluster
             .image()
             .broker(broker)
             .filter(|registration| !registration.fenced)
             .map(|registration| registration.epoch);
+        // A broker that is unknown or already fenced has no epoch here, and only the active controller can fence one.
         if let Some(epoch) = epoch.filter(|_| liveness.kraft.is_active_here()) {
             tasks::spawn(async move {
                 tasks::sleep(grace).await;

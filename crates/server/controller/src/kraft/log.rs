@@ -78,13 +78,13 @@ pub(super) struct MetadataLog {
 /// The contents of the log when it was opened.
 #[derive(Default)]
 pub(super) struct Replayed {
-    /// For the quorum.
+    /// What the Raft state machine needs at its start: the log's offsets, epochs, snapshots and voters.
     pub(super) facts: RecoveredLog,
     /// Where the latest snapshot ends.
     pub(super) snapshot_end: Offset,
     /// The offset of the last metadata record after it.
     pub(super) last_record: Option<Offset>,
-    /// The first such record is none of the bootstrap records.
+    /// The log has metadata records after the snapshot, and the first of them is not a bootstrap record.
     lacks_bootstrap: bool,
     /// The bytes of the batches after the snapshot.
     pub(super) bytes: u64,
@@ -142,7 +142,7 @@ impl MetadataLog {
     }
 
     /// Appends the controller's records, all or none, and returns the new log end offset.
-    /// Each draft holds the records of one decision.
+    /// Each draft holds the records of one decision, which is the controller's handling of one request or timeout.
     pub(super) fn append_records(
         &self,
         drafts: &[Draft],
@@ -235,11 +235,11 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// A crash can leave the log behind its latest snapshot: during the install of a download, or on a broker, which
-    /// does not fsync what it fetches.
-    /// The log then restarts at the snapshot's end.
+    /// Restarts the log at the snapshot's end if it is behind that snapshot. A crash can leave it so during the install
+    /// of a download, or on a broker, which does not fsync what it fetches.
     fn catch_up_with(&self, snapshot: SnapshotId) -> Result<(), String> {
         let is_empty = self.log.log_start_offset() == self.end();
+        // A log can reach the snapshot's end offset and still be behind it, with records of an older epoch.
         let is_of_older_epoch = !is_empty && self.log.latest_epoch().is_some_and(|epoch| epoch < snapshot.epoch);
         if snapshot.end_offset > self.end() || is_of_older_epoch {
             self.restart_at(snapshot)?;
@@ -287,9 +287,8 @@ impl MetadataLog {
         Ok(SnapshotInfo { id, size_bytes: content.len() as i64 })
     }
 
-    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new
-    /// start.
-    /// It is `None` if nothing was deleted.
+    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new log
+    /// start offset, or `None` if nothing was deleted.
     pub(super) fn trim_to(&self, id: SnapshotId, keep_bytes: u64) -> Result<Option<Offset>, String> {
         let mut start = None;
         if self.log.size() > keep_bytes {
@@ -323,10 +322,11 @@ impl MetadataLog {
         Ok(found)
     }
 
-    /// Passes the records of the latest snapshot to `visit`, and checks the log after it. The log's records stay on the
-    /// disk until they are known to be committed: see [`MetadataLog::read_records`].
+    /// Recovers the log when the node starts. Passes the records of the latest snapshot to `visit`, and scans the log
+    /// after it for corruption and for control records. The metadata records there are not visited, because they may
+    /// be uncommitted. `read_records` reads them once they are known to be committed.
     pub(super) fn replay(&self, visit: Visitor<'_>) -> Result<Replayed, String> {
-        // No snapshot is being written at the start, so `true` deletes the incomplete files.
+        // No snapshot is being written at the start, so `true` has the incomplete files deleted.
         if let Some(latest) = self.snapshots(true)?.iter().map(|snapshot| snapshot.id).max() {
             self.catch_up_with(latest)?;
         }
@@ -354,6 +354,8 @@ impl MetadataLog {
         if let Some(latest) = latest {
             self.read_snapshot(latest, &mut replayed, visit)?;
         }
+        // This adds what is stored beside the log: its identity (the checksum of its first batch, and whether it has
+        // every record that this node has acknowledged), and the positions that are known to be committed.
         self.read_identity(&mut replayed)?;
         Ok(replayed)
     }
@@ -361,8 +363,8 @@ impl MetadataLog {
     /// Passes a snapshot's records to `visit`, and adds its voters and `kraft.version` to `replayed`. The scan of the
     /// log must come first, because it finds out whether the log has the bootstrap records.
     fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed, visit: Visitor<'_>) -> Result<(), String> {
-        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them
-        // without appending them, so a log that does not start with bootstrap records still needs them.
+        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. They apply only to a log that does
+        // not start with bootstrap records, as earlier versions of Vltava wrote it.
         let applies = id.end_offset > 0 || replayed.lacks_bootstrap;
         let path = self.path.join(id.file_name());
         let checkpoint =

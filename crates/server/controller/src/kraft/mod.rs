@@ -91,6 +91,7 @@ struct Inbox {
     /// Commands on which the liveness of brokers and partitions depends.
     urgent: VecDeque<QueuedCommand>,
     ordinary: VecDeque<QueuedCommand>,
+    /// Set when the driver has ended.
     is_closed: bool,
 }
 
@@ -121,6 +122,7 @@ struct Shared {
     publisher: Arc<Wakeup>,
     /// The result of the last request to each voter or bootstrap server.
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
+    /// The summary of this node's metadata log, by which other nodes recognize an unrelated log.
     summary: Mutex<LogSummary>,
     slow_fsyncs: SlowFsyncs,
     status: Status,
@@ -179,7 +181,8 @@ impl Kraft {
         matches!(self.0.active.get(), ActiveController::Here(_))
     }
 
-    /// Is this node the active controller, or did the active controller respond to its last request?
+    /// Is this node the active controller, or did the active controller respond to its last request? One that has had
+    /// no request yet counts as reachable.
     pub fn reaches_controller(&self) -> bool {
         match self.0.active.get() {
             ActiveController::Here(_) => true,
@@ -226,11 +229,15 @@ impl Kraft {
         if inbox.is_closed {
             return Err(ErrorCode::NotController);
         }
+        // Heartbeats and the commands that take failed brokers or replicas out of service go first. `FenceBroker`
+        // reports a broker that is down before its session has expired, and `SetFitness` has the nodes' own problems,
+        // such as a hung disk.
         let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_) | Command::HeartbeatWithLogs(..));
         let is_urgent = is_heartbeat
             || matches!(*queued.command, Command::FenceBroker(_) | Command::SetFitness(_) | Command::AlterPartition(_));
         let queue = if is_urgent { &mut inbox.urgent } else { &mut inbox.ordinary };
         if queue.len() >= MAX_QUEUED {
+            // These counters count the rejected commands, and the heartbeats among them.
             self.0.status.refused.add(1);
             self.0.status.lost_heartbeats.add(is_heartbeat.into());
             return Err(ErrorCode::RequestTimedOut);

@@ -76,7 +76,8 @@ impl Network {
                 PeerError::Unsupported(_) => Err(ErrorCode::UnsupportedVersion),
                 _ => Err(ErrorCode::BrokerNotAvailable),
             });
-            // The contact explains a misconfiguration. To the quorum, such a peer is unreachable.
+            // To the quorum, a misconfigured peer is simply unreachable. The stored `Contact` has the reason for
+            // operators.
             let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)))
                 || matches!(reply, Err(ErrorCode::ClusterAuthorizationFailed));
             let reply = if is_misconfigured { Err(ErrorCode::BrokerNotAvailable) } else { reply };
@@ -126,14 +127,15 @@ impl Network {
         }
     }
 
-    /// If the node is the leader and refuses connections, its process has ended, and the election can start now. A
-    /// proxy in front of it accepts each connection and closes it instead.
+    /// If the node is the leader, tests whether its process has ended, so that the election can start at once. Its
+    /// port then refuses connections, or a proxy in front of it accepts each connection and closes it.
     async fn probe_leader(&self, node: NodeId, mut problem: PeerError) {
         let ActiveController::At { id, epoch, address } = self.kraft.active().get() else { return };
         if id != node {
             return;
         }
-        // The leader may be a broker too. `false` notes only a closed connection, and `true` below a refused one.
+        // The leader may be a broker too. `false` notes only a closed connection. `true` below notes that new ones fail
+        // as well, so that the next active controller fences the broker.
         self.lost.lost(id, false);
         for attempt in 0..PROBES {
             if problem == PeerError::Refused {
@@ -141,6 +143,7 @@ impl Network {
             }
             tasks::sleep(PROBE_INTERVAL * attempt).await;
             match tasks::timeout(self.timeout, self.pool.lease(&address)).await {
+                // A new connection works, so the leader is alive.
                 Some(Ok(lease)) => return self.pool.release(lease),
                 Some(Err(error)) => problem = error,
                 // A timeout does not show that the process has ended.
@@ -160,6 +163,7 @@ fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option
     let code = match result {
         Err(error) => return Some(error.clone()),
         Ok(Err(code)) => *code,
+        // A Vote response has the error of its partition inside.
         Ok(Ok(Response::Vote(vote))) => vote.error,
         Ok(Ok(_)) => return None,
     };
@@ -182,7 +186,11 @@ fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option
     Some(PeerError::Misconfigured(text.to_owned()))
 }
 
-/// Sends one request in the highest common version. The inner error is the response's top-level error.
+/// Sends one request in the highest common version. The outer error is the connection's, and the inner one is the
+/// response's top-level error.
+///
+/// `peer.ask` also exchanges summaries of the two metadata logs in a tagged field, by which a node recognizes an
+/// unrelated log. `peer.plain` is the same connection, for the APIs that carry no summary.
 async fn exchange(
     peer: &mut TaggedConnection<'_>,
     request: &Request,
@@ -204,6 +212,7 @@ async fn exchange(
             let response = peer.ask(body.to_wire()).await?;
             message::FetchSnapshotResponse::from_wire(&response).map(Response::FetchSnapshot)
         }
+        // The responses to AddVoter and RemoveVoter keep their error code inside, so they have no inner error.
         Request::AddVoter(body) => {
             let response = peer.plain.ask(&body.to_wire(peer.version(Api::AddRaftVoter)?)).await?;
             Ok(Response::AddVoter(message::AddVoterResponse::from_wire(&response)))
@@ -214,6 +223,7 @@ async fn exchange(
         Request::UpdateVoter(body) => {
             message::UpdateVoterResponse::from_wire(&peer.ask(body.to_wire()).await?).map(Response::UpdateVoter)
         }
+        // The leader sends this before it adds or updates a voter. The response has its kraft.version levels.
         Request::ApiVersions => {
             let request = wire::ApiVersionsRequest {
                 client_software_name: SOFTWARE_NAME.into(),

@@ -13,9 +13,9 @@ use wire::describe_activity_response::{Event, EventPartition};
 
 use super::events::is_unclean_election;
 
-/// Events that are kept. A further one replaces the oldest.
+/// The maximum number of events that are kept. A further one replaces the oldest.
 const MAX_EVENTS: usize = 200;
-/// Partitions that an event names. It counts the others.
+/// The maximum number of partitions that an event names. The others are only counted.
 const MAX_NAMED_PARTITIONS: usize = 10;
 /// Equal changes of partitions within this time are one event. A broker that catches up causes many.
 const MERGE_WINDOW_MS: TimestampMs = 5_000;
@@ -31,7 +31,7 @@ struct State {
     quorum_leader: Option<(NodeId, LeaderEpoch)>,
 }
 
-/// A change. Partitions with the same change share an event.
+/// A change. Partitions with the same change share an event. The variants are ordered by gravity, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
     Offline { from: NodeId, cause: Cause },
@@ -62,8 +62,8 @@ impl RecentEvents {
         self.0.lock().events.iter().cloned().collect()
     }
 
-    /// The quorum has this leader. The first leader that a node learns of may have been elected long ago.
-    /// So only a change of the epoch after that becomes an event.
+    /// Notes the quorum's leader. The first one that a node learns of may have been elected long ago, so only a later
+    /// change of the epoch becomes an event.
     pub(super) fn quorum_leader(&self, leader: NodeId, epoch: LeaderEpoch, now_ms: TimestampMs) {
         let mut state = self.0.lock();
         let Some((former, _)) = state.quorum_leader.replace((leader, epoch)).filter(|(_, earlier)| *earlier != epoch)
@@ -78,7 +78,8 @@ impl RecentEvents {
         state.push(event("controller", leader, summary, cause), now_ms);
     }
 
-    /// Adds the events that lead from one image to the next.
+    /// Adds the events that lead from one image to the next. `changes` lists the brokers and partitions that differ
+    /// between them. The creation and deletion of topics and partitions are not events.
     pub fn follow(&self, changes: &Changes, before: &ClusterImage, after: &ClusterImage, now_ms: TimestampMs) {
         let brokers = changes.brokers.iter().filter_map(|id| broker_event(*id, before, after));
         let mut partitions: BTreeMap<Change, Event> = BTreeMap::new();

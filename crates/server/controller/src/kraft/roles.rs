@@ -1,5 +1,6 @@
 //! Why this node's role in the metadata quorum changed, for the logger `quorum`. The state machine logs nothing, so the
-//! reason is derived from its input and its roles before and after.
+//! reason is derived from its input and its roles before and after. The *driver* is the loop that runs the state
+//! machine.
 
 use std::time::Duration;
 
@@ -63,9 +64,8 @@ impl Step {
             return;
         }
 
-        // A follower that is a few records behind at a failover is no cause for a warning.
         // A prospective voter asks for pre-votes. If it leaves that role in the same epoch, it has not become a
-        // candidate.
+        // candidate, possibly because it abstains.
         if self.role == RoleName::Prospective && role != self.role && epoch == self.epoch {
             log_abstention(machine, now);
         }
@@ -83,9 +83,8 @@ impl Step {
         }
     }
 
-    /// INFO is for why an election starts or fails, and why a leader steps down. The driver logs the result.
-    /// Returns true for the other steps, which are logged at DEBUG. `self` has the state before the step, and the
-    /// arguments have the one after it.
+    /// Whether a step is logged at DEBUG. INFO is for why an election starts or fails, and why a leader steps down. The
+    /// driver logs the result. `self` has the state before the step, and the arguments have the one after it.
     fn is_routine(&self, role: RoleName, epoch: LeaderEpoch, leader: Option<NodeId>) -> bool {
         match role {
             _ if self.role == RoleName::Leader => false,
@@ -96,8 +95,9 @@ impl Step {
         }
     }
 
-    /// The reason for a change to `role` and `epoch`. The first pattern that matches wins, so the specific ones come
-    /// first.
+    /// The reason for a change from the role in `self` to `role` and `epoch`. The first pattern that matches wins, so
+    /// the specific ones come first. `has_lost_quorum` is true if the leader has resigned for lack of fetches. A
+    /// prospective voter is one that requests pre-votes (KIP-996).
     fn reason(&self, role: RoleName, epoch: LeaderEpoch, has_lost_quorum: bool) -> String {
         use RoleName::{Candidate, Follower, Leader, Prospective, Resigned};
         let reason = match (self.role, role, self.trigger) {

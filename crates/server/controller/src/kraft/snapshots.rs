@@ -52,21 +52,23 @@ impl MetadataLog {
         let _ = self.disk.remove_file(&self.partial(id));
     }
 
-    /// Decodes a complete download and applies it to an empty image. This changes nothing.
-    /// `current` is the image that the snapshot would replace.
+    /// Decodes a complete download and applies it to an empty image. This changes nothing. The error is the reason to
+    /// reject the snapshot. `current` is the image that it would replace.
     pub(super) fn check_download(&self, id: SnapshotId, current: &ClusterImage) -> Result<Downloaded, String> {
         let path = self.partial(id);
         let length =
             self.disk.open(&path, Open::Read).and_then(|file| file.len()).map_err(|error| error.to_string())?;
         let mut image = ClusterImage::new();
+        // The closure gets each metadata record. The quorum's control records are returned in `checkpoint.quorum`.
         let checkpoint = stream_checkpoint(&self.disk, &path, &mut |record| {
             image.apply(&record).map_err(|error| error.to_string())
         })?;
-        // No record removes metadata.version. Such an image would make the broker delete its replicas.
+        // No record ever removes metadata.version, so a snapshot that has lost it cannot continue `current`. Installing
+        // it would make the broker delete its replicas.
         if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
             return Err("it has no metadata.version".to_owned());
         }
-        // The snapshot of a static quorum has neither control record.
+        // The snapshot of a static quorum, whose voters come from `controller.quorum.voters`, has neither record.
         let mut kraft_version = 0;
         let mut voters = None;
         for record in checkpoint.quorum {
@@ -92,6 +94,7 @@ impl MetadataLog {
             .and_then(|()| self.disk.rename(&partial, &complete))
             .and_then(|()| self.disk.sync_dir(&self.path));
         stored.map_err(|error| format!("cannot store {}: {error}", complete.display()))?;
+        // This empties the log so that it starts at the snapshot's end, and deletes older snapshots.
         self.restart_at(id)
     }
 }

@@ -12,7 +12,7 @@ use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use super::recent_events::RecentEvents;
 
-/// The driver's state and metrics, which other threads read.
+/// The state and metrics of the driver, which is the metadata log's thread. Other threads read them.
 #[derive(Debug, Default)]
 pub struct Status {
     report: Mutex<Report>,
@@ -71,6 +71,9 @@ pub struct Report {
     pub is_voter: bool,
     /// On the leader, the nodes that fetch and are no voters.
     pub observers: usize,
+    /// This node is the leader and has a voter change in progress.
+    pub is_changing_voters: bool,
+    /// The high watermark, or -1 while this node knows none.
     pub high_watermark: Offset,
     pub log_end: Offset,
     pub log_end_epoch: LeaderEpoch,
@@ -127,7 +130,6 @@ impl Status {
         }
     }
 
-    /// Adds to the idle time.
     pub(super) fn add_idle_time(&self, time: Duration) {
         self.idle_ns.add(time.as_nanos() as u64);
     }
@@ -210,7 +212,8 @@ impl Notes {
         self.report.snapshot_at = now;
     }
 
-    /// Publishes the driver's current state in `status`.
+    /// Publishes the driver's current state in `status`. The fields that do not come from `quorum` keep the values that
+    /// the other methods have set.
     pub(super) fn publish_status(&mut self, quorum: &Quorum, status: &Status) {
         self.report = Report {
             role: Some(quorum.role()),
@@ -220,6 +223,7 @@ impl Notes {
             voters: quorum.voters().len(),
             is_voter: quorum.is_voter(),
             observers: quorum.observer_count(),
+            is_changing_voters: quorum.is_changing_voters(),
             high_watermark: quorum.high_watermark().unwrap_or(types::NO_OFFSET),
             log_end: quorum.log_end_offset(),
             log_end_epoch: quorum.log_end_epoch(),

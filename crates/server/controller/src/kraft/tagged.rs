@@ -41,6 +41,7 @@ tagged! {
 pub(super) struct TaggedConnection<'a> {
     pub(super) plain: &'a mut Connection,
     pub(super) own: LogSummary,
+    /// Gets the peer's summary from each response, or `None` if that has none.
     pub(super) received: &'a mut Option<LogSummary>,
 }
 
@@ -49,9 +50,9 @@ impl TaggedConnection<'_> {
         self.plain.version(api)
     }
 
-    /// Sends a request in the highest common version.
-    /// The summary describes this node's metadata log, so that the peer can tell whether both logs are related. A
-    /// version without tagged fields carries none.
+    /// Sends a request in the highest common version, and stores the response's summary in `received`.
+    /// The request's summary describes this node's metadata log, so that the peer can tell whether both logs began with
+    /// the same batch. A version without tagged fields carries none.
     pub(super) async fn ask<R>(&mut self, mut request: R) -> Result<R::Response, PeerError>
     where
         R: Request<Response: Tagged> + Tagged,

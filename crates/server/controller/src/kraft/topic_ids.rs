@@ -1,4 +1,5 @@
-//! Reads from a node's own metadata log which topics its last broker process can have known.
+//! Reads from a node's own metadata log which topics its last broker process can have known. At startup, their ids are
+//! the candidates for a partition's log that has lost its topic id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,11 +42,14 @@ impl LastRegistration {
         self.log_dirs.is_empty() || self.log_dirs.contains(&directory_id)
     }
 
+    /// Applies the next record of the metadata log. `broker` is this node's id.
     fn apply(&mut self, record: MetadataRecord, broker: NodeId) {
         match record {
             MetadataRecord::Topic(topic) => {
                 self.topic_ids.entry(topic.name.to_string()).or_default().push(topic.topic_id);
             }
+            // The id stays a candidate until the next registration, because the process may have stopped before it
+            // deleted the topic's logs.
             MetadataRecord::RemoveTopic(topic) => {
                 self.deleted_topics.insert(topic.topic_id);
             }

@@ -1,4 +1,5 @@
-//! A thread that does one kind of slow disk work for the driver, so that votes, fetches and heartbeats do not wait.
+//! A thread that does one kind of slow disk work for the driver, the loop that runs the quorum, so that votes, fetches
+//! and heartbeats do not wait.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl<T: Send + 'static> Worker<T> {
         self.busy_since
     }
 
-    /// Starts a job. The worker must not be busy.
+    /// Starts a job, and records `now` for `busy_since`. The worker must not be busy. Fails if its thread cannot start.
     pub(super) fn start(&mut self, now: Duration, job: impl FnOnce() -> T + Send + 'static) -> Result<(), String> {
         self.slot.lock().job = Some(Box::new(job));
         self.busy_since = Some(now);
@@ -53,7 +54,9 @@ impl<T: Send + 'static> Worker<T> {
             return Ok(());
         }
 
-        // The thread holds the slot weakly. Once the worker is dropped, `step` returns `None`, which ends its loop.
+        // `spawn_loop` calls `step` repeatedly on a new thread, and between calls waits for `wakeup` or for the
+        // returned time. The thread holds the slot weakly. Once the worker is dropped, `step` returns `None`, which
+        // ends the loop.
         let slot = Arc::downgrade(&self.slot);
         let driver = self.driver.clone();
         let wakeup = Arc::<Wakeup>::default();

@@ -15,8 +15,9 @@ pub(super) struct Failing {
 }
 
 impl Failing {
-    /// Adds an attempt that ran from `began` to `now`. `next_within` is the longest time to the next one.
-    /// It continues the `earlier` run unless that was over when the attempt began.
+    /// Returns the run after a failed attempt from `began` to `now`. That continues the `earlier` run, unless it was
+    /// over when the attempt began. `next_within` is the longest time to the next attempt, and `cause` is the text that
+    /// reports this failure.
     pub(super) fn after(
         earlier: Option<&Failing>,
         began: Duration,
@@ -24,6 +25,7 @@ impl Failing {
         next_within: Duration,
         cause: String,
     ) -> Failing {
+        // Attempts can overlap, so this one may have begun before the first of the earlier run.
         let since = earlier.filter(|failure| !failure.is_over(began)).map_or(began, |failure| failure.since.min(began));
         Failing { since, last: now, until: now + next_within, cause }
     }

@@ -19,10 +19,12 @@ pub struct GroupLog {
 }
 
 impl GroupLog {
-    /// Logs an event of a group, and keeps it if it is a rebalance.
+    /// Logs an event of a group, and keeps it if it starts a rebalance. Beyond `MAX_LINES` in a minute, `info_up_to!`
+    /// logs at DEBUG instead of INFO. `now` is the monotonic time.
     pub(super) fn event(&self, event: &GroupEvent, now: Duration) {
         self.rebalances.add(event, now);
-        // Clients choose these ids, so their length is limited.
+        // Clients choose these ids, so their length is limited. The member is the one that has caused the event, if
+        // any.
         let group = shortened(&event.group_id);
         let member = event.member_id.as_deref().map(shortened);
         match event.kind {

@@ -1,4 +1,4 @@
-//! The group coordinator in a host: its ledger, and its records in the batches of the offsets topic.
+//! Adapts the group coordinator to its `Host`, the coordinator runtime, and encodes its records for the offsets topic.
 //!
 //! As in any partition, a transaction's offsets are in transactional batches, and a control batch ends it.
 
@@ -36,7 +36,7 @@ impl Hosted for GroupCoordinator {
     const HOLDS: &'static str = "groups";
     const BATCH_LIMIT: &'static Limit = &limits::GROUP_RECORDS;
 
-    /// Every command is decided. One that writes records fails at its append.
+    /// Every command is accepted while the ISR is below `min.insync.replicas`. One that writes fails at its append.
     fn takes_below_min_isr(_: &Command) -> bool {
         true
     }
@@ -72,21 +72,24 @@ impl Hosted for GroupCoordinator {
         Some(vec![Part::of(MEMBERS, group)])
     }
 
+    /// The response of a coordinator that has been unloaded.
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)
     }
 
-    /// The soft state is what a coordinator keeps only in memory, such as timers and waiting requests.
+    /// Builds the soft state, which a coordinator keeps only in memory, such as timers and waiting requests.
     fn resume(&self, options: GroupOptions, world: &Arc<ClusterTopics>, rejections: &Rejections, now: Now) -> Soft {
         let soft = GroupCoordinator::resume(self, options, now).with_topics(Topics::new(world.clone()));
         soft.with_usage(world.usage().clone()).with_rejections(rejections.clone())
     }
 
+    /// Fails all waiting requests with `code`, because the partition has moved or its log has failed.
     fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
         soft.abandon(code)
     }
 
-    /// A topic deletion is reported only once, and a new topic of the same name must not inherit the offsets.
+    /// Returns the command to repeat after a failed append. A topic deletion is reported only once, and a new topic of
+    /// the same name must not inherit the offsets.
     fn unfinished(soft: &mut Soft) -> Option<Command> {
         Some(soft.take_deleted_topics()).filter(|topics| !topics.is_empty()).map(Command::TopicsDeleted)
     }
@@ -95,6 +98,7 @@ impl Hosted for GroupCoordinator {
         soft.set_options(options);
     }
 
+    /// Applies the settings of the offsets topic, and returns the compression of the next batch.
     fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
         soft.follow_topic(max_batch_bytes, compression)
     }
@@ -113,7 +117,8 @@ impl Hosted for GroupCoordinator {
         decode(batch)
     }
 
-    /// A commit changes the soft state only by showing that its member is alive, which stays true if the write fails.
+    /// Whether a failed append of these records needs no rebuild of the soft state. A commit changes that state only by
+    /// showing that its member is alive, which stays true. A record without a value is a deletion, not a commit.
     fn leaves_soft_alone(records: &[GroupRecord]) -> bool {
         records.iter().all(|record| {
             matches!(
@@ -140,8 +145,8 @@ impl Hosted for GroupCoordinator {
         }
     }
 
-    /// The only orders are those of share groups: to initialize or delete state in the share coordinators, which the
-    /// persister calls.
+    /// Carries out an order, which is a side effect that follows the commit of its records. Only share groups have any:
+    /// the persister calls the share coordinators to initialize or delete state.
     fn carry_out(host: &Arc<Host<GroupCoordinator>>, order: Answer) {
         let persister = host.world().persister.get().and_then(Weak::upgrade);
         if let (Answer::Share(ShareAnswer::Order(order)), Some(persister)) = (order, persister) {
@@ -199,6 +204,8 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
     // The log assigns the base offset at the append.
     let mut builder = BatchBuilder::new(0).compression(compression);
     let producer = producer_of(records.first());
+    // The batch has the id of the client's producer, so that its transaction marker commits or aborts these offsets. It
+    // has no sequence number, because the coordinator writes it, not the producer.
     if let Some(producer) = producer {
         builder = builder.producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();
     }
@@ -207,6 +214,7 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
         if producer_of(Some(record)) != producer {
             return Err("one batch belongs to one transaction, or to none".to_owned());
         }
+        // `to_bytes` returns `None` for the end of a transaction. A value of `None` is a tombstone.
         let encoded = record.to_bytes().map_err(|error| error.to_string())?;
         let (key, value) = encoded.ok_or("the end of a transaction is a batch of its own")?;
         builder.append(now_ms, Some(&key), value.as_deref(), &[]);

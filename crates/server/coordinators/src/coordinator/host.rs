@@ -38,7 +38,7 @@ const FIRST_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The maximum of that backoff.
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
-/// How often the pause doubles while the ISR is below `min.insync.replicas`.
+/// The maximum number of times that the backoff doubles while the ISR is below `min.insync.replicas`.
 const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
 /// The most responses that wait for the log. Further requests fail with COORDINATOR_NOT_AVAILABLE.
 pub(super) const MAX_HELD_BACK: usize = 20_000;
@@ -58,6 +58,7 @@ pub struct Host<L: Hosted> {
     term: Term,
     clock: Clock,
     commit_timeout: Duration,
+    /// Wakes the timer task when a deadline becomes earlier.
     sooner: Arc<Notify>,
     world: L::World,
     counted: Arc<Counted<L::Counts>>,
@@ -101,7 +102,7 @@ struct State<L: Hosted> {
 #[derive(Debug)]
 struct Waiter<L: Hosted> {
     sender: oneshot::Sender<L::Answer>,
-    /// See [`Hosted::reads`].
+    /// The parts of the state on which the response depends; `None` for all.
     reads: Option<Vec<Part>>,
 }
 
@@ -199,7 +200,8 @@ impl<L: Hosted> Host<L> {
         self.partition.number()
     }
 
-    /// The state's holder appends to the log, so it may be waiting for the disk.
+    /// Locks the state. Its holder appends to the log and may be waiting for the disk, so a worker thread hands off its
+    /// other tasks before a long wait.
     fn lock_state(&self) -> MutexGuard<'_, State<L>> {
         self.partition.log().lock_cooperatively(&self.state)
     }
@@ -224,9 +226,8 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Like [`Host::ask`], with terms for the log.
-    /// These are parameters of the append, such as the proof that a transaction is open. They are unrelated to the
-    /// `term` of the leadership.
+    /// Like [`Host::ask`], with parameters for the append, such as the proof that a transaction is open. These `terms`
+    /// are unrelated to the `term` of the leadership.
     pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let mut state = self.lock_state();
         match &state.phase {
@@ -234,7 +235,8 @@ impl<L: Hosted> Host<L> {
             Phase::Gone => return Err(ErrorCode::NotCoordinator),
             Phase::Ready(_) => {}
         }
-        // A command whose records could not be written anyway is rejected before it is decided.
+        // A command whose records could not be written anyway is rejected before it is decided. The call checks that
+        // the term lasts and, if the second argument is true, that the ISR has `min.insync.replicas` members.
         self.partition.term_to_append(Some(self.term), !L::takes_below_min_isr(&command)).map_err(
             |error| match error.code() {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
@@ -311,7 +313,8 @@ impl<L: Hosted> Host<L> {
     }
 
     /// Runs one decision of the ledger and appends its records. Only if the log accepts them are they applied, and the
-    /// responses queued until they are committed.
+    /// responses queued until they are committed. `decide` cannot change the ledger, but it can change the soft state,
+    /// which is what exists only in memory, such as timers. `terms` are the parameters of the append.
     fn decide(
         self: &Arc<Host<L>>,
         state: &mut State<L>,
@@ -321,6 +324,7 @@ impl<L: Hosted> Host<L> {
         let Phase::Ready(ready) = &mut state.phase else { return };
         let (ledger, soft) = &mut **ready;
         // The topic's configuration can change at any time, and the decision must fit into one of its batches.
+        // `follow_topic` passes the settings to the soft state, and returns the compression for this batch.
         let (max_batch_bytes, topic_compression) = self.partition.batch_rules();
         let compression = L::follow_topic(soft, max_batch_bytes, topic_compression);
 
@@ -330,21 +334,25 @@ impl<L: Hosted> Host<L> {
             Ok(()) => {
                 if !decision.records.is_empty() {
                     state.failed_attempts = 0;
+                    // A ledger may need the offsets of its records. A load makes the same calls.
                     ledger.start_batch(base_offset);
                 }
                 for record in decision.records.iter() {
                     ledger.apply(record);
                 }
 
+                // This moves the decision's counts to the metrics, and its events, such as rebalances, to the broker's
+                // log.
                 ledger.count(soft, &self.counted.decisions);
                 L::log_events(soft, &self.counted.decisions, self.clock.monotonic());
                 self.hold_back(state, decision);
                 self.release(state);
                 self.arm(state);
             }
-            // The decision has not changed the in-memory state, so only its own requests fail.
+            // The decision has not changed the soft state, so only its own requests fail. `refuse` turns a response
+            // into an error response of the same type.
             Err(code) if L::leaves_soft_alone(&decision.records) => {
-                // Discard the counts of the failed decision.
+                // `count` drains the tallies, so a throwaway target discards those of the failed decision.
                 ledger.count(soft, &L::Counts::default());
                 for (ticket, answer) in decision.answers {
                     if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
@@ -382,6 +390,7 @@ impl<L: Hosted> Host<L> {
         if records.is_empty() {
             return Ok(());
         }
+        // `terms.guard` is the proof that a transaction is open, which its first batch needs.
         let (batch, origin) = L::encode(records, terms, compression, self.clock.now_ms()).map_err(|error| {
             tracing::error!(partition = %self.partition, %error, "cannot encode the records of {}", L::HOLDS);
             ErrorCode::UnknownServerError
@@ -450,8 +459,8 @@ impl<L: Hosted> Host<L> {
         self.partition.acknowledged_end(self.term).unwrap_or(types::NO_OFFSET)
     }
 
-    /// Sends the responses whose records are durable.
-    /// It also carries out the orders among them, and starts a task that waits for the next one.
+    /// Sends the responses whose records are durable, and carries out the orders among them, which have the ticket
+    /// `DRIVER`. It starts a task that waits for the next one.
     fn release(self: &Arc<Host<L>>, state: &mut State<L>) {
         let committed = self.safe_end();
         while state.held_back.front().is_some_and(|(end, ..)| *end <= committed) {
@@ -477,8 +486,8 @@ impl<L: Hosted> Host<L> {
         // The high watermark may not be enough: the durability mode or the topic can also require an fsync.
         let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
         let is_unsynced = committed != Err(ErrorCode::RequestTimedOut) && self.safe_end() < end;
-        // The term is over, or the directory is offline, so nothing more is acknowledged.
-        // `is_none` on the error code means success, so the second condition is a failed wait for the fsync.
+        // The coordinator resigns if its term is over, or if the wait for the fsync fails, as on an offline directory.
+        // `is_none` on an error code means success.
         if self.epoch().is_none()
             || is_unsynced
                 && !self.partition.wait_for_isr_and_disk(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
@@ -531,6 +540,7 @@ impl<L: Hosted> Host<L> {
         // Work that no client would request again is repeated after the pause.
         state.pending_commands.extend(L::unfinished(&mut soft));
 
+        // `abandon` gives the error responses for the requests that the ledger had deferred.
         let abandoned = L::abandon(&mut soft, code);
         let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
         for (ticket, answer) in abandoned.into_iter().chain(refused) {
@@ -563,6 +573,7 @@ impl<L: Hosted> Host<L> {
         let mut state = self.lock_state();
         let phase = std::mem::replace(&mut state.phase, Phase::Loading);
         match phase {
+            // `begin` rebuilds the soft state, and runs the buffered commands.
             Phase::Pausing(ledger) => self.begin(state, *ledger),
             Phase::Loading => {
                 drop(state);
@@ -572,7 +583,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// The partition moves away: fails all waiting requests.
+    /// Unloads the coordinator for good, and fails all waiting requests with NOT_COORDINATOR.
     pub(super) fn resign(&self) {
         let mut state = self.lock_state();
         if let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Gone) {
@@ -645,7 +656,8 @@ pub(super) fn late_replication(lagging: &[types::NodeId]) -> String {
     }
 }
 
-/// A lower `min.insync.replicas` costs durability, and ends only a lack of replicas.
+/// The remedy for writes that fail with this code. Only the default one suggests a lower `min.insync.replicas`, which
+/// costs durability and helps only against a lack of replicas.
 pub(super) fn remedy_for(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::RequestTimedOut => {

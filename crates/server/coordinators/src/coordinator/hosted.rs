@@ -15,7 +15,8 @@ use types::{ErrorCode, Offset};
 use super::host::Host;
 use super::uncommitted::Part;
 
-/// A ledger over the partitions of one internal topic.
+/// A ledger: the replicated state machine of one partition of an internal topic. Its soft state is the part that
+/// exists only in memory.
 pub trait Hosted:
     Ledger<Record: Debug + Send, Command: Clone + Debug + Send, Answer: Debug + Send, Soft: Debug + Send>
     + Debug

@@ -9,6 +9,9 @@
 //! The group coordinators write the markers in the offsets topic, so that pending offsets take effect together with the
 //! marker. A transactional id has at most one order in progress, and the transaction completes only when that order
 //! ends. Otherwise a late marker could end the next transaction.
+//!
+//! An *order* is a coordinator's instruction to write the markers of one transaction. A `Host` runs the coordinator of
+//! one partition of the transaction state topic, and the *ledger* is that coordinator's replicated state.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -94,9 +97,9 @@ pub struct MarkerWriter {
     failing: Mutex<BTreeMap<Name, (Duration, Place, ErrorCode)>>,
 }
 
-/// The condition of a marker that the coordinator on `node` cannot write. A lower `min.insync.replicas` costs
-/// durability, so it is offered only for the errors that it ends.
-/// `leader` is the broker that leads the partition, if it has one.
+/// The condition of a marker that the coordinator on `node` cannot write. `leader` is the broker that leads the
+/// partition, if it has one. A lower `min.insync.replicas` costs durability, so it is suggested only for a lack of
+/// replicas.
 pub(super) fn failure((topic, number): &Place, code: ErrorCode, node: NodeId, leader: Option<NodeId>) -> Condition {
     const UNREACHABLE: &str = "check that broker {node} runs, and correct the network to it from the other brokers; \
         `vltava cluster describe` shows its address";
@@ -136,8 +139,11 @@ impl Drop for Counted<'_> {
 /// The state of a marker's write to one partition.
 #[must_use]
 pub enum Written {
+    /// The result is already known. With `ErrorCode::None`, the partition needs no marker.
     Refused(ErrorCode),
+    /// The marker is in the leader's log, and is not acknowledged yet.
     Appended(Arc<Partition>, Unacknowledged),
+    /// A group coordinator writes the marker to the offsets topic.
     Asked(Asked<groups::GroupCoordinator>),
 }
 
@@ -256,8 +262,8 @@ impl MarkerWriter {
         }
 
         let name = (host.number(), epoch, order.transactional_id.clone());
-        // A coordinator that is backing off returns the default here, and repeats its orders when it resumes.
-        // `is_due` rejects a repeated order whose transaction is already complete.
+        // `is_due` is false for a repeated order whose transaction is already complete. `look` also gives false while
+        // the coordinator is backing off, and that repeats its orders when it resumes.
         let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
         self.failing.lock().remove(&name);
         if is_marked {
@@ -276,7 +282,9 @@ impl MarkerWriter {
         }
     }
 
-    /// Writes the marker to every partition of the order. Returns false if another coordinator has taken over.
+    /// Writes the marker to every partition of the order, and retries without a limit. `epoch` is the coordinator's
+    /// epoch when it gave the order. Returns false if that epoch has ended, or if a partition has seen a newer
+    /// coordinator.
     async fn mark(&self, host: &Host<TransactionCoordinator>, epoch: LeaderEpoch, order: &MarkerOrder) -> bool {
         let marker = Marker {
             producer: order.producer,
@@ -288,7 +296,7 @@ impl MarkerWriter {
         let all = order.partitions.iter();
         let mut unmarked: Vec<Place> =
             all.flat_map(|(topic, numbers)| numbers.iter().map(|&number| (topic.clone(), number))).collect();
-        // A planted canary is a deliberate bug that only tests turn on.
+        // A planted canary is a deliberate bug that tests turn on, to prove that they would detect it.
         if types::canary::planted("marker-lost") {
             unmarked.pop();
         }
@@ -298,6 +306,8 @@ impl MarkerWriter {
         let mut unplaced = None;
         let began = self.clock.monotonic();
         loop {
+            // The offset of this node's metadata is read before the attempt, so that a change during it also ends the
+            // backoff.
             let published = self.cluster.published_offset();
             let mut to_retry = Vec::new();
             for (place, code) in self.write(&marker, unmarked).await {
@@ -314,7 +324,8 @@ impl MarkerWriter {
                     code => {
                         let id = &order.transactional_id;
                         tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
-                        // The first partition that fails stands for the order in the health condition.
+                        // The first partition that fails stands for the order in `conditions`, the reports for the
+                        // operator.
                         if to_retry.is_empty() {
                             self.failing
                                 .lock()
@@ -406,7 +417,7 @@ impl MarkerWriter {
             codes.push(match written {
                 Written::Refused(code) => code,
                 Written::Appended(partition, records) => partition.wait_for_isr_and_disk(records, deadline).await,
-                // A group coordinator writes this marker, and responds when it is committed.
+                // A group coordinator writes this marker. Its own commit timeout applies in place of `deadline`.
                 Written::Asked(asked) => match asked.answer().await {
                     GroupAnswer::Done(code) => code,
                     _ => ErrorCode::UnknownServerError,
@@ -435,7 +446,7 @@ impl MarkerWriter {
             // transaction.
             match partition.append_own(None, &batch, origin, None) {
                 Ok(appended) => {
-                    // `true` asks for the durability of `acks=all`.
+                    // `true` asks whether a write with `acks=all` must wait for an fsync.
                     let needs_disk = partition.awaits_disk(true, self.clock.now_ms());
                     let records =
                         Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
@@ -457,6 +468,7 @@ impl MarkerWriter {
             coordinator_epoch: marker.coordinator_epoch,
             committed: marker.committed,
         };
+        // Only a transaction's first batch needs a `guard`, the proof that the transaction is open.
         let terms = Terms { guard: None, transaction_version: marker.transaction_version };
         match self.groups.ask_at(number, command, &terms) {
             Ok(asked) => Written::Asked(asked),

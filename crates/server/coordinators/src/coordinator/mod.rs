@@ -1,5 +1,6 @@
 //! Coordinators: one ledger for each partition of an internal topic that this node leads. Groups live in
 //! `__consumer_offsets`, transactions in `__transaction_state`, the state of share partitions in `__share_group_state`.
+//! A ledger is a coordinator's replicated state machine, and its host is the runtime around it.
 //!
 //! ```text
 //!  handler ── ask(key, command) ──▶ host of the key's partition: decide ─▶ append ─▶ apply
@@ -65,6 +66,7 @@ pub type ShareCoordinators = Coordinators<shares::coordinator::ShareCoordinator>
 pub struct Coordinators<L: Hosted> {
     hosts: RwLock<BTreeMap<i32, Arc<Host<L>>>>,
     options: RwLock<L::Options>,
+    /// The coordinators' view of the node, through which they also carry out their side effects after a commit.
     world: L::World,
     clock: Clock,
     /// How long a response waits for its records to be replicated.
@@ -82,9 +84,8 @@ impl<L: Hosted> Coordinators<L> {
     }
 
     /// Loads the ledger of a partition that this node now leads. The coordinator is "loading" until that is done, which
-    /// is immediate for an empty log.
-    /// A ledger is a coordinator's replicated state machine, and its host is the runtime around it. `term` is the
-    /// unbroken period of this broker's leadership in which the host may write.
+    /// is immediate for an empty log. `term` is the unbroken period of this broker's leadership in which the host may
+    /// write.
     pub fn lead(&self, partition: Arc<Partition>, term: Term) {
         let number = partition.number();
         let options = self.options.read().clone();
@@ -117,14 +118,15 @@ impl<L: Hosted> Coordinators<L> {
         }
     }
 
-    /// Submits a command to the coordinator of a key. `partitions` is the topic's partition count.
-    /// It is `None` while the topic does not exist.
+    /// Submits a command to the coordinator of a key. `partitions` is the topic's partition count, or `None` while the
+    /// topic does not exist.
     pub fn ask(&self, key: &str, partitions: Option<usize>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
         let partitions = partitions.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         self.ask_at(partition_of(key, partitions), command, &Terms::default())
     }
 
-    /// Submits a command to the coordinator of a partition, with terms for its log.
+    /// Submits a command to the coordinator of a partition. `terms` are parameters for the append of its records. Fails
+    /// with COORDINATOR_NOT_AVAILABLE while too many responses wait for the log.
     pub fn ask_at(&self, number: i32, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let host = self.hosts.read().get(&number).cloned().ok_or(ErrorCode::NotCoordinator)?;
         host.check_backlog()?;
@@ -148,7 +150,8 @@ impl<L: Hosted> Coordinators<L> {
         (answers, loading)
     }
 
-    /// Reads from the coordinator of a key, if it is on this node and loaded. `partitions` is how many the topic has.
+    /// Reads from the coordinator of a key, if it is on this node and loaded. The key's hash selects one of the topic's
+    /// `partitions`. `look` gets the ledger, and the state that the coordinator keeps only in memory.
     pub fn look_at<T>(&self, key: &str, partitions: usize, look: impl FnOnce(&L, &L::Soft) -> Option<T>) -> Option<T> {
         let host = self.hosts.read().get(&partition_of(key, partitions)).cloned()?;
         host.look(look)
@@ -183,8 +186,10 @@ impl<L: Hosted> Coordinators<L> {
             let sooner = self.sooner.notified();
             let hosts = self.all();
             let now = self.clock.monotonic();
+            // `expire` runs the timers that are due, and returns the host's next deadline.
             let next = hosts.iter().filter_map(|host| host.expire(now)).min();
             let wait = next.map_or(FAR, |next| next.saturating_sub(self.clock.monotonic()));
+            // The wait is at least 1 ms, so that a deadline in the past cannot make this a busy loop.
             tokio::select! {
                 biased;
                 () = sooner => {}
@@ -198,6 +203,8 @@ impl GroupCoordinators {
     /// Removes the committed offsets of deleted topics, as soon as the groups are loaded.
     pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
         for host in self.hosts.read().values() {
+            // `tell` submits a command without waiting for a response. A coordinator that is loading runs it
+            // afterwards.
             host.tell(Command::TopicsDeleted(topics.to_vec()));
         }
     }
@@ -246,7 +253,7 @@ impl GroupCoordinators {
         self.all().iter().flat_map(|host| host.look(|ledger, soft| soft.unassigned_groups(ledger))).collect()
     }
 
-    /// Counts the groups of all coordinators.
+    /// Counts the groups of all loaded coordinators. For any other, `look` returns the default value.
     pub fn census(&self) -> Census {
         let mut all = Census::default();
         for host in self.all().iter() {

@@ -1,5 +1,5 @@
-//! The coordinators' options, from the broker's settings. The limit on a batch is not among them: each host takes it
-//! from its own topic before a decision.
+//! The coordinators' options, from the broker's settings. The limit on a batch is not among them: each coordinator's
+//! runtime takes it from its own topic before it handles a request or a timeout.
 
 use std::sync::Arc;
 
@@ -16,9 +16,10 @@ use types::Str;
 /// the others only seconds later, at its first heartbeat.
 const MIN_INITIAL_DELAY_MS: i32 = 3;
 
-/// The settings of group coordinators, with the overrides of individual groups.
+/// The settings of group coordinators, with the overrides that individual groups have in the metadata `image`.
 pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImage) -> GroupOptions {
-    // `None` means no overrides, which gives the values for groups without configs of their own.
+    // `None` gives the values for groups without configs of their own. `live` has the broker's dynamic configs, and
+    // `set_for` gives those of a group.
     let defaults = live.group_options(settings, None);
     let of_group =
         |name: &Str| live.group_options(settings, Some(&set_for(image, &ConfigResource::group(name.clone()))));
@@ -41,6 +42,7 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
         share_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), share_options(settings, own))).collect(),
         ),
+        // This is the longest time for which the coordinator may delay the response to a heartbeat.
         heartbeat_hold_ms: defaults.vltava_heartbeat_hold_ms,
         heartbeat_hold_ms_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), own.vltava_heartbeat_hold_ms)).collect(),
@@ -49,10 +51,12 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
         offsets_retention_ms: i64::from(settings.get_int("offsets.retention.minutes")) * 60_000,
         retention_check_interval_ms: settings.get_long("offsets.retention.check.interval.ms"),
         codec: Codec::from_id(settings.get_int("offsets.topic.compression.codec") as u8).unwrap_or_default(),
+        // The first limit is for one partition of the offsets topic, and the second for all coordinators of this node.
         max_groups: settings.get_int("vltava.max.groups") as usize,
         max_groups_of_node: settings.get_int("vltava.max.groups.per.node") as usize,
         max_member_bytes: settings.get_long("vltava.group.memory.bytes") as usize,
         max_offset_bytes: settings.get_long("vltava.offset.memory.bytes") as usize,
+        // The coordinator's runtime fills in the batch limit and the compression of the offsets topic.
         ..GroupOptions::default()
     }
 }
@@ -151,6 +155,7 @@ pub fn share_coordinator_options(settings: &Settings) -> CoordinatorOptions {
     options.cold_snapshot_interval_ms = settings.get_long("share.coordinator.cold.partition.snapshot.interval.ms");
     options.prune_interval_ms = settings.get_long("share.coordinator.state.topic.prune.interval.ms");
     options.codec_id = settings.get_int("share.coordinator.state.topic.compression.codec") as u8;
+    // Share state counts against the memory limit for committed offsets.
     options.max_bytes = settings.get_long("vltava.offset.memory.bytes") as usize;
     options
 }
@@ -167,6 +172,7 @@ pub fn transaction_options(settings: &Settings, transaction_version: i16) -> Tra
         transaction_version,
         max_transactional_ids: settings.get_int("vltava.max.transactional.ids") as usize,
         max_bytes: settings.get_long("vltava.transaction.memory.bytes") as usize,
+        // `hold_ms` is how long a request waits for the previous transaction to complete.
         hold_ms: settings.get_int("add.partitions.to.txn.retry.backoff.max.ms").into(),
         ..TransactionOptions::default()
     }

@@ -84,13 +84,15 @@ impl Rebalances {
             event.client.as_ref().map(|client| MemberClient { id: shortened(&client.id).into(), ..client.clone() });
 
         let mut recent = self.0.lock();
-        // A streak counts the group's rounds of rebalancing that have followed each other without a calm time.
+        // A streak counts the group's rebalances that have followed each other closely, for the report `repeats`. It
+        // continues from the group's newest entry.
         let streak = Streak::after(recent.iter().find(|entry| entry.group_id == group_id), reason, now);
         let of_group = recent.iter().enumerate().filter(|(_, entry)| entry.group_id == group_id);
         if let Some(oldest) = of_group.map(|(index, _)| index).nth(MAX_PER_GROUP - 1) {
             recent.remove(oldest);
         }
         recent.truncate(MAX_REBALANCES - 1);
+        // `add_client_reason` fills in the client's reason later, if a LeaveGroup request has one.
         recent.push_front(Entry { group_id, member_id, at: now, epoch, reason, client_reason: None, client, streak });
     }
 

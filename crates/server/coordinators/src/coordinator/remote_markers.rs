@@ -9,7 +9,8 @@ use wire::write_txn_markers_request::{Marker as WireMarker, Topic};
 
 use super::markers::{Marker, Place};
 
-/// Sends one request to one leader. Returns an error code for each partition, in their order.
+/// Asks one leader to write the commit or abort marker to these partitions, in one request without a retry. Returns an
+/// error code for each partition, in their order.
 pub(super) async fn write(brokers: &BrokerClient, leader: NodeId, marker: &Marker, places: &[Place]) -> Vec<ErrorCode> {
     // A place is a topic name and a partition number. The partitions of a topic are adjacent.
     let topics = places.chunk_by(|a, b| a.0 == b.0).map(|of_topic| Topic {

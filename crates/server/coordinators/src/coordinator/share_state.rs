@@ -1,4 +1,7 @@
 //! The share coordinator in a host: its ledger, and its records in the batches of `__share_group_state`.
+//!
+//! A *host* is the runtime of one coordinator partition. The *ledger* is its replicated state machine, and `Soft` is
+//! the state that exists only in memory. A *decision* is the handling of one command.
 
 use std::sync::Arc;
 
@@ -24,8 +27,11 @@ impl Hosted for ShareCoordinator {
     /// The records that requests have written.
     type Counts = Counter;
 
+    /// The name of its content, for log lines.
     const HOLDS: &'static str = "share partitions";
     const BATCH_LIMIT: &'static Limit = &limits::SHARE_RECORDS;
+    /// A load first replays only this many records at the log's end, and checks with `is_complete_from` that they
+    /// suffice.
     const REPLAY_TAIL: Offset = 4_096;
 
     fn start_batch(&mut self, base_offset: Offset) {
@@ -36,11 +42,13 @@ impl Hosted for ShareCoordinator {
         ShareCoordinator::is_complete_from(self, offset)
     }
 
-    /// A summary only reads. A full read can write, because it fences earlier leaders.
+    /// Whether the command is accepted while the ISR is below `min.insync.replicas`. A summary only reads. A full read
+    /// can write, because it fences earlier leaders.
     fn takes_below_min_isr(command: &Command) -> bool {
         matches!(command, Command::State(_, Operation::Summary))
     }
 
+    /// The response of an unloaded coordinator.
     fn gone() -> Answer {
         Answer::State(Err(ErrorCode::NotCoordinator))
     }
@@ -63,6 +71,7 @@ impl Hosted for ShareCoordinator {
         Vec::new()
     }
 
+    /// After a failed append, this coordinator has no work of its own to repeat.
     fn unfinished(_: &mut Soft) -> Option<Command> {
         None
     }
@@ -71,11 +80,14 @@ impl Hosted for ShareCoordinator {
         soft.options = options;
     }
 
+    /// Applies the settings of `__share_group_state`, and returns the compression of the next batch.
     fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
         soft.options.max_record_bytes = max_batch_bytes;
         compression.unwrap_or(Compression::new(Codec::from_id(soft.options.codec_id).unwrap_or_default()))
     }
 
+    /// Builds one batch of a decision's records. `Terms` has the append's transactional parameters, which this topic
+    /// does not need. The `Origin` selects the log's checks: a coordinator's batch skips that of sequence numbers.
     fn encode(
         records: &[ShareStateRecord],
         _: &Terms,
@@ -106,6 +118,7 @@ impl Hosted for ShareCoordinator {
         Ok(decoded)
     }
 
+    /// A decision that writes only ShareUpdate records leaves `Soft` unchanged, so a failed append needs no rebuild.
     fn leaves_soft_alone(records: &[ShareStateRecord]) -> bool {
         records.iter().all(ShareStateRecord::is_update)
     }
@@ -115,7 +128,8 @@ impl Hosted for ShareCoordinator {
         writes.add(soft.take_writes());
     }
 
-    /// The only order is to prune: the records before the offset are redundant, because later snapshots replace them.
+    /// The only order, or side effect after a commit, is to prune. The records before the offset are redundant, because
+    /// later snapshots replace them.
     fn carry_out(host: &Arc<Host<ShareCoordinator>>, order: Answer) {
         let (Answer::Prune(offset), partition) = (order, host.partition().clone()) else { return };
         if offset <= partition.log_start() {
@@ -144,6 +158,7 @@ impl ShareCoordinators {
     /// Removes the state of deleted topics.
     pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
         for host in self.all() {
+            // `tell` does not wait for a result. A coordinator that is loading runs the command afterwards.
             host.tell(Command::TopicsDeleted(topics.iter().map(|topic| topic.topic_id).collect()));
         }
     }

@@ -1,4 +1,8 @@
 //! The transaction coordinator in a host: its ledger, and its records in the batches of the transaction topic.
+//!
+//! The *host* is the runtime of one partition's coordinator. The *ledger* is the state machine that the log's records
+//! rebuild, and `Soft` is the state that is only in memory. An *order* is a side effect that the ledger requests once
+//! its records are committed, here the writing of transaction markers.
 
 use std::sync::Arc;
 
@@ -27,6 +31,7 @@ impl Hosted for TransactionCoordinator {
         matches!(command, Command::Describe(_) | Command::List(_))
     }
 
+    /// The response of a coordinator that is unloaded.
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)
     }
@@ -48,7 +53,7 @@ impl Hosted for TransactionCoordinator {
         soft.abandon(code)
     }
 
-    /// The ledger orders the markers again when it resumes.
+    /// No command needs repeating after a failed append, because the ledger orders the markers again when it resumes.
     fn unfinished(_: &mut Soft) -> Option<Command> {
         None
     }
@@ -57,7 +62,8 @@ impl Hosted for TransactionCoordinator {
         soft.set_options(options);
     }
 
-    /// As in Kafka, the limit applies before the topic's compression.
+    /// Applies the topic's batch size limit, and returns its compression.
+    /// As in Kafka, the limit applies before the compression.
     fn follow_topic(soft: &mut Soft, max_batch_bytes: usize, compression: Option<Compression>) -> Compression {
         soft.follow_topic(max_batch_bytes);
         compression.unwrap_or(Compression::NONE)
@@ -80,16 +86,20 @@ impl Hosted for TransactionCoordinator {
         Ok((batch, Origin::Coordinator { transaction_version: 0 }))
     }
 
-    /// An unreadable record is logged and skipped, because one corrupt record must not make all transactions of the
-    /// partition unusable.
+    /// The transaction records in one batch of `__transaction_state`. A record whose key or value cannot be decoded is
+    /// logged and skipped, because it must not make all transactions of the partition unusable. Fails only if the batch
+    /// itself, or the framing of its records, is malformed.
     fn decode(batch: &Bytes) -> Result<Vec<TransactionRecord>, BatchError> {
+        // Unlike `parse`, `parse_stored` also accepts the header of an older record format.
         let header = *BatchView::parse_stored(batch)?.header();
+        // A control batch has no state of a transactional id.
         if header.is_control() {
             return Ok(Vec::new());
         }
         let mut decoded = Vec::with_capacity(header.count().max(0) as usize);
         for record in Records::new(batch)? {
             let record = record?;
+            // A null value is a tombstone. A null key is read as an empty one.
             match TransactionRecord::from_bytes(record.key.unwrap_or_default(), record.value) {
                 Ok(read) => decoded.push(read),
                 Err(error) => {

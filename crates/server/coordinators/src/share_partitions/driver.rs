@@ -1,6 +1,9 @@
 //! The task of a share partition: it loads and writes the state, runs the timers, and writes dead letters.
 //!
 //! One write is in flight at a time. All changes that are made meanwhile go into the next one.
+//!
+//! The `persister` is the client of the share coordinator, which stores the state. A *condition* is a named problem
+//! that the broker reports to operators.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -18,7 +21,8 @@ use super::truncation;
 
 /// The pause after an error of the share coordinator.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// How long the offset reset waits for a new leader's high watermark. An older one only delivers more records.
+/// How long `share.auto.offset.reset` waits for a new leader's high watermark. If it then uses an older high watermark,
+/// the group only gets more records.
 const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
@@ -65,7 +69,10 @@ fn end_of(start_offset: Offset, batches: &[StateBatch]) -> Offset {
 }
 
 enum Job {
+    /// A write, with the count of records that were deleted before the group finished them, and the time at which the
+    /// write began.
     Write(StateWrite, Option<DeletedRecords>, Duration),
+    /// A read, with the value of `reads_requested` that it satisfies.
     Read(u64),
     Wait,
     Unload,
@@ -114,7 +121,8 @@ impl LedPartition {
                     end = end.max(end_of(start_offset, &write.batches));
                     Box::pin(self.write(state_epoch, write, deleted, end)).await?;
                     // A successful write proves that no other leader had fenced this one when it began. That renews the
-                    // lease under which fetches get records, and also shows that the offset was not reset.
+                    // lease under which fetches get records. It also shows that the offset was not reset, and `checked`
+                    // is the time of the last such proof.
                     let is_awaited = {
                         let mut state = self.state.lock();
                         (state.lease_end, state.checked) = (began + LEASE, began.max(state.checked));
@@ -123,6 +131,8 @@ impl LedPartition {
                     if is_awaited {
                         self.waiters.wake();
                     }
+                    // This releases the acknowledgements that wait for the write. `None` means that the share partition
+                    // is open.
                     self.progress.set((self.change(|machine, _| machine.complete_write()).unwrap_or(0), None));
                 }
                 Job::Read(number) => {
@@ -142,12 +152,12 @@ impl LedPartition {
         }
     }
 
-    /// Reads and writes alternate while both are due.
-    /// `has_read` says that the last job was a read. The share partition is unloaded when no session is attached and
-    /// nothing is pending.
+    /// Chooses the next job. Reads and writes alternate while both are due, and `has_read` says that the last job was a
+    /// read. The share partition is unloaded when no session is attached and nothing is pending.
     fn next_job(&self, has_read: bool) -> Job {
         let state = &mut *self.state.lock();
         let Some(machine) = &mut state.machine else { return Job::Unload };
+        // The leader is not notified of an offset reset, so each new session requests a read of the stored state.
         if state.reads_done < state.reads_requested && !(has_read && machine.is_write_due()) {
             return Job::Read(state.reads_requested);
         }
@@ -162,19 +172,26 @@ impl LedPartition {
         Job::Unload
     }
 
-    /// Returns the state epoch, and the start and the end of the stored offsets.
-    /// Loading reads the stored state, fences earlier leaders, and removes the state of records that the log has lost.
+    /// Reads the stored state, fences earlier leaders, removes the state of records that the log has lost, and creates
+    /// the state machine. Returns the state epoch, which changes with each offset reset, the start offset, and the
+    /// offset after the last one that has a stored state.
     async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
         let began = tasks::now();
+        // Sessions request reads of the stored state. The load satisfies only the requests that were made before it
+        // began.
         let reads_requested = self.state.lock().reads_requested;
-        // The leader epochs of the last two unclean elections, the older one first.
+        // The leader epochs of the last two unclean elections, the older one first; `NO_EPOCH` for none.
         let unclean = self.unclean_elections().await;
         let has_backoff = self.state.lock().config.options.backoff_ms > 0;
-        // The previous leader matters only for restarting retry back-offs, or after an unclean election.
+        // The predecessor is the epoch of the earlier leader that the stored state comes from. It matters only after an
+        // unclean election, or if released records wait for a retry back-off (`vltava.share.retry.backoff.ms`).
         let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
 
-        // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
-        // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
+        // A state's *log epoch* is the leader epoch of the last record that has a state. Comparing it with the log
+        // shows a truncation. A state that Apache Kafka wrote has none, so the epoch of the last leader that read the
+        // state stands in: `LogEpoch::Reset` says that no record of a later epoch is finished. That epoch is looked up
+        // first, because a read with this leader's epoch overwrites it. `truncated` keeps the state if it had to be cut
+        // back.
         let mut superseded = None;
         let mut truncated = None::<ShareState>;
         if let Some(first) = predecessor
@@ -189,15 +206,19 @@ impl LedPartition {
 
         let mut stored = self.read().await?;
         if let Some(kept) = truncated.filter(|kept| kept.state_epoch == stored.state_epoch) {
-            // The coordinator has also dropped the batches before the truncation. They are written again below.
+            // `follow_truncation` has left the coordinator only the start offset, so the batches before the truncation
+            // are taken from `kept`, and written again below. With another state epoch, an offset reset has made them
+            // obsolete.
             stored.batches = merge(&kept.batches, &stored.batches, stored.start_offset);
         }
 
+        // The start offset is -1 until a leader has chosen it.
         let is_new = stored.start_offset < 0;
         if is_new {
             stored.start_offset = self.initial_offset().await?;
-        // An earlier leader may exist. The read has fenced it, and its lease must end before this one delivers.
         } else if self.leader_epoch > 0 {
+            // An earlier leader may exist. The read has fenced it, but it may deliver records for up to `LEASE` after
+            // its last write. This leader waits that long, so that the two never deliver at the same time.
             stored.log_epoch = stored.log_epoch.or(superseded);
             tasks::sleep(LEASE).await;
         }
@@ -205,16 +226,18 @@ impl LedPartition {
         let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
         let start_offset = stored.start_offset;
         let end = end_of(stored.start_offset, &stored.batches);
-        // The log epoch identifies the last record that has a state. It is stored, so that a later truncation can be
-        // detected.
+        // A state that refers to records in the log, and has no log epoch of a record, is written again. `write` adds
+        // that epoch, so that a later truncation can be detected.
         let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
         // A first start offset is stored before any delivery: another leader would choose a later one.
         if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
+            // Kafka's `DeliveryCompleteCount` is the number of records from the start offset on that need no further
+            // delivery.
             let finished = stored.batches.iter().filter(|batch| batch.state.is_final());
             let count: i64 = finished.map(|batch| batch.last_offset + 1 - batch.first_offset).sum();
             let complete_count = count.try_into().unwrap_or(i32::MAX);
             let batches = stored.batches.clone();
-            // `None` leaves the stored count of deleted records as it is.
+            // `None` keeps the stored count of the records that were deleted before the group had finished them.
             self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
         }
 
@@ -224,8 +247,8 @@ impl LedPartition {
         state.reads_done = reads_requested;
         state.deleted = stored.deleted;
         self.change_locked(&mut state, |machine, now| {
-            // The same leader unloads a share partition only after its back-offs, so only a new leader must restart
-            // them.
+            // The time that released records have waited is not stored, so a new leader starts their back-offs again.
+            // The same leader need not, because it unloads a share partition only after they have ended.
             if predecessor.is_some() {
                 machine.restart_backoffs(now);
             }
@@ -236,8 +259,8 @@ impl LedPartition {
         Ok((stored.state_epoch, start_offset, end))
     }
 
-    /// Waits for the image of this leader's election, which is published after the partition has acted on it.
-    /// Returns the leader epochs of the last two unclean elections, the older one first; -1 for none.
+    /// Returns the leader epochs of the last two unclean elections, the older one first; -1 for none. It waits for the
+    /// image of this leader's election, which is published after the partition has acted on it.
     async fn unclean_elections(&self) -> [LeaderEpoch; 2] {
         let cluster = &self.shares.parts.cluster;
         let key = &self.key;
@@ -263,7 +286,8 @@ impl LedPartition {
         }
     }
 
-    /// The epoch of the last leader that has read the state, and the state. `None` if that epoch is after these.
+    /// Finds the epoch of the last leader that has read the state, by trying these epochs in order until one is not
+    /// fenced. Returns it with the state, or `None` if all are fenced.
     async fn read_as_predecessor(
         &self,
         epochs: Range<LeaderEpoch>,
@@ -278,9 +302,9 @@ impl LedPartition {
         }
     }
 
-    /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
-    /// The group is moved back to where the logs agree, in `stored` and at the coordinator. `unclean` has the epochs of
-    /// the last two unclean elections.
+    /// Returns true if the log has lost records that have a state. The group is then moved back to where the logs
+    /// agree. `stored` keeps its earlier batches, but the coordinator keeps only the start offset. `unclean` has the
+    /// epochs of the last two unclean elections.
     async fn follow_truncation(&self, stored: &mut ShareState, unclean: [LeaderEpoch; 2]) -> Result<bool, ErrorCode> {
         let from = end_of(stored.start_offset, &stored.batches);
         let to = truncation::common_end(&self.partition, stored.log_epoch, from, unclean)?;
@@ -332,8 +356,8 @@ impl LedPartition {
         }
     }
 
-    /// `end` is the offset after the last one that has a stored state, with this write.
-    /// The write is retried until it succeeds, or the share partition must be closed.
+    /// Writes a change of the state, and retries until that succeeds or the share partition must be closed. `end` is
+    /// the offset after the last one that has a stored state, with this write.
     async fn write(
         &self,
         state_epoch: i32,
@@ -375,7 +399,7 @@ impl LedPartition {
         // The pause also comes before a final error, because clients retry that at once.
         tasks::sleep(Backoff::constant(RETRY_BACKOFF).next_delay(self.shares.parts.client.random.next_u64())).await;
         match code {
-            // Java clients accept few partition errors, and the condition names the limit.
+            // Java clients accept few partition errors, so only the condition names the limit.
             ErrorCode::MessageTooLarge => Err(ErrorCode::KafkaStorageError),
             _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
             // No session waits for the state, so the share partition is unloaded.

@@ -22,6 +22,7 @@ pub(super) struct GroupConfig {
     pub(super) isolation: Isolation,
     pub(super) reset: OffsetReset,
     pub(super) dead_letter_topic: Str,
+    /// Whether a dead letter has a copy of the original record.
     pub(super) copies_records: bool,
     /// The metadata offset at which `source` was last compared.
     offset: Offset,
@@ -29,22 +30,23 @@ pub(super) struct GroupConfig {
     source: (Option<Arc<BTreeMap<Str, Str>>>, i16),
 }
 
-/// The time up to which an operator has dismissed a group's deleted records.
-/// These are records that retention or DeleteRecords removed before the group finished them. The result is 0 if none
-/// were dismissed.
+/// The time up to which an operator has dismissed the reports about a group's deleted records, or 0. These are
+/// records that retention or DeleteRecords removed before the group finished them.
 pub(super) fn dismissed_ms(image: &ClusterImage, group: &Str) -> TimestampMs {
     let value = image.config(&ConfigResource::group(group.clone()), "vltava.share.deleted.records.dismissed.ms");
     value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
 
 impl GroupConfig {
-    /// Resolves the group's configs, with the broker's as defaults.
+    /// Resolves the group's configs, with the broker's as defaults. `parts` has the broker's settings and metadata.
     pub(super) fn of(parts: &ShareParts, group: &Str) -> GroupConfig {
+        // The offset is read first, so that `refresh` notices metadata that is published after `image` was taken.
         let offset = parts.cluster.published_offset();
         let image = parts.cluster.image();
         let settings = &parts.settings;
         let resource = ConfigResource::group(group.clone());
         let level = image.feature_level(SHARE_VERSION);
+        // `set_for` returns the configs that are set on the group itself.
         let resolved =
             LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
 
@@ -59,8 +61,10 @@ impl GroupConfig {
         options.delivery_limit = within(resolved.share_delivery_count_limit, "delivery.count.limit") as i16;
         options.max_locks = within(resolved.share_partition_max_record_locks, "partition.max.record.locks").into();
         options.allows_renewal = resolved.share_renew_acknowledge_enable;
+        // The dead-letter topic receives the records that the group has given up on.
         options.has_dead_letters =
             level >= DEAD_LETTERS_SINCE && !resolved.errors_deadletterqueue_topic_name.is_empty();
+        // Vltava's own settings delay the redelivery of a record, and its first delivery.
         options.backoff_ms = resolved.vltava_share_retry_backoff_ms;
         options.max_backoff_ms = resolved.vltava_share_retry_backoff_max_ms;
         options.delay_ms = resolved.vltava_share_delivery_delay_ms;

@@ -1,5 +1,8 @@
 //! A share partition that this broker leads, as requests use it. They call the state machine under a mutex, and read
 //! the log outside of it.
+//!
+//! The *driver* is the share partition's background task, which reads and writes the stored state and runs the timers.
+//! The *window* is the limit on records in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +41,7 @@ pub struct LedPartition {
     pub(super) writer: Notify,
     pub(super) timer: Notify,
     pub(super) archiver: Notify,
+    /// Its charge to `vltava.share.memory.bytes`, without the in-flight records.
     _memory: Share,
 }
 
@@ -62,10 +66,12 @@ pub(super) struct State {
     /// A parked fetch waits for the lease.
     pub(super) is_lease_awaited: bool,
     pub(super) acquisitions: Acquisitions,
-    /// Each write has it, so it is stored together with the start offset that passes those records.
+    /// The records that were deleted before the group had finished them. Each write includes this count, so it is
+    /// stored together with the start offset that passes those records.
     pub(super) deleted: Option<DeletedRecords>,
-    /// The end of the full window, and since when surveys have found it there.
+    /// The end of the full window, and since when the health checks have found it there.
     pub(super) blocked: Option<(Offset, Duration)>,
+    /// The charge for the in-flight records.
     memory: Share,
 }
 
@@ -81,6 +87,7 @@ pub struct Attachment {
 pub struct FetchLimits {
     pub max_records: i64,
     pub batch_size: i64,
+    /// The acquire mode is `record_limit`, and not `batch_optimized`.
     pub is_exact: bool,
     pub max_bytes: u32,
     /// The first batch may exceed `max_bytes`.
@@ -177,8 +184,8 @@ impl LedPartition {
         self.change_locked(&mut self.state.lock(), change)
     }
 
-    /// The same for a caller that holds the lock. It also applies the group's current settings and the log start
-    /// offset.
+    /// Like `change`, for a caller that holds the lock. It also applies the group's current settings and the log start
+    /// offset. Returns `None`, without running `change`, unless the state machine is loaded.
     pub(super) fn change_locked<T>(
         &self,
         state: &mut State,
@@ -186,20 +193,22 @@ impl LedPartition {
     ) -> Option<T> {
         let machine = state.machine.as_mut()?;
         let now = self.shares.now();
+        // `refresh` reads the group's settings again, and returns true if they have changed.
         if state.config.refresh(&self.shares.parts, &self.key.group) {
             machine.configure(now, state.config.options);
         }
 
         let result = change(machine, now);
-        // These are unfinished records that retention or DeleteRecords has removed.
+        // This gives up the unfinished records that retention or DeleteRecords has removed, and returns their number.
         let deleted = machine.follow_log_start(self.partition.log_start());
         if deleted > 0 {
             state.deleted = Some(self.add_deleted(state.deleted, deleted));
         }
         state.memory.set(machine.usage().bytes);
 
-        // The driver's loops store the state or unload it (`writer`), run the timeouts (`timer`), and write dead
-        // letters (`archiver`).
+        // The driver has three loops. `writer` stores the state, and unloads it once no session is attached. `timer`
+        // runs the timeouts, and sleeps until `timer_due`. `archiver` writes the records that the group has given up to
+        // its dead letter topic.
         if machine.is_write_due() || state.attachments == 0 {
             self.writer.notify_one();
         }
@@ -210,6 +219,7 @@ impl LedPartition {
             self.archiver.notify_one();
         }
 
+        // This is `None` while no record can be acquired. The window is smaller while memory is low.
         let next = machine.next_offset(self.is_memory_low());
         let before = std::mem::replace(&mut state.offered, next);
         // Parked fetches are woken only if delivery has become possible, or possible from an earlier offset. New
@@ -234,15 +244,15 @@ impl LedPartition {
         Some(result.inspect(|_| self.shares.metrics.count_acknowledgements(batches)))
     }
 
-    /// Waits until the share coordinator has stored a write.
-    /// Returns the error with which the share partition was closed, if that happened first.
+    /// Waits until the share coordinator has stored the write with this number. Returns the error with which the share
+    /// partition was closed, if that happened first.
     pub async fn stored(&self, write: u64) -> ErrorCode {
         let (stored, closed) = self.progress.wait_for(|(stored, closed)| *stored >= write || closed.is_some()).await;
         closed.filter(|_| stored < write).unwrap_or(ErrorCode::None)
     }
 
-    /// Locks the state, and returns the offset from which the log has records to deliver.
-    /// The offset is `None` if there are none. Fails if the share partition is closed.
+    /// Locks the state, and returns the offset from which the log has records to deliver, if it has any. Fails if the
+    /// share partition is closed.
     fn deliverable(&self) -> Result<(MutexGuard<'_, State>, Option<Offset>), ErrorCode> {
         let mut state = self.state.lock();
         state.closed.map_or(Ok(()), Err)?;
@@ -255,6 +265,7 @@ impl LedPartition {
     /// How much counts toward a fetch's `MinBytes`. It is all of them if waiting would not help.
     pub fn available_bytes(&self, min_bytes: u32) -> u32 {
         let found = self.deliverable().map(|(state, from)| from.map(|from| (from, state.config.isolation)));
+        // The offset is only in the object store, so its size is unknown here, and the fetch does not wait.
         if matches!(found, Ok(Some((from, _))) if self.partition.is_remote(from)) {
             return min_bytes;
         }
@@ -308,6 +319,7 @@ impl LedPartition {
         let began = self.shares.parts.clock.monotonic();
         let scanned = match scan::batches(&self.partition, from, limits, is_redelivery, isolation) {
             Ok(Some(scanned)) => scanned,
+            // The log has no data to read at this offset.
             Ok(None) => return Ok(Fetched::Nothing),
             // The log start offset has just moved, or the segment was replaced.
             Err(ErrorCode::OffsetOutOfRange) => return Ok(self.try_again()),
@@ -325,6 +337,7 @@ impl LedPartition {
         let acquired = self.change_locked(&mut state, |machine, now| {
             (!session.has_ended()).then(|| (machine.acquire(now, &request, &scanned.log), now.monotonic))
         });
+        // `acquisitions` has the histograms for the metrics.
         let acquired = acquired.flatten().inspect(|(ranges, now)| state.acquisitions.record(began, *now, ranges));
         drop(state);
         // Nothing is acquired if another member was faster, or if all batches were skipped.
@@ -347,8 +360,8 @@ impl Attachment {
             return Ok(Fetched::Pending);
         }
         let Some(from) = from else {
-            // After a reset the driver closes the share partition, which wakes the fetch.
-            // So the check is only started here, and its result does not matter.
+            // The check for an offset reset is only started here. If it finds one, the driver closes the share
+            // partition, which wakes the fetch.
             self.led.is_checked(&mut state, limits.arrived);
             return Ok(Fetched::Nothing);
         };

@@ -12,9 +12,11 @@ use wire::list_offsets_request::{Partition, Topic};
 use super::{PartitionId, SharePartitions};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The `replica_id` of a consumer in ListOffsets.
 const CONSUMER: i32 = -1;
 
 type Offsets = BTreeMap<PartitionId, Offset>;
+/// The topics of one request by name, each with its id and its partition numbers.
 type Topics = BTreeMap<Str, (Uuid, Vec<i32>)>;
 
 /// An end of a log, with its timestamp in ListOffsets.
@@ -25,8 +27,9 @@ pub enum LogEnd {
 }
 
 impl SharePartitions {
-    /// Partitions whose leader does not respond are left out.
-    /// The result has the requested end of every other partition's log, from this broker or with ListOffsets.
+    /// The log start offset or the high watermark of each partition, from this broker if it is the leader, and
+    /// otherwise with one ListOffsets request to each leader. A partition is left out if it is unknown or has no
+    /// leader, or if its leader fails or does not respond.
     pub async fn log_offsets(
         &self,
         brokers: &BrokerClient,
@@ -48,8 +51,8 @@ impl SharePartitions {
                 None => {}
             }
         }
-        // A request as a replica needs only ClusterAction. But it would get the log end offset in place of the high
-        // watermark, so the latest offset is requested as a consumer.
+        // A request as a replica needs only ClusterAction, and no ACL on the topics. But it would get the log end
+        // offset in place of the high watermark, so the latest offset is requested as a consumer.
         let replica_id = if matches!(end, LogEnd::Earliest) { self.parts.client.node } else { CONSUMER };
         let requests: Vec<_> =
             remote.into_iter().map(|(leader, topics)| list(brokers, leader, replica_id, end, topics)).collect();
@@ -64,6 +67,7 @@ impl SharePartitions {
         partition.check_leader(NO_EPOCH).ok()?;
         match end {
             LogEnd::Earliest => Some(partition.log_start()),
+            // With `Isolation::Uncommitted`, the readable end is the high watermark.
             LogEnd::Latest => partition.knows_high_watermark().then(|| partition.readable_end(Isolation::Uncommitted)),
         }
     }

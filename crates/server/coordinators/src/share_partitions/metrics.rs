@@ -145,15 +145,18 @@ impl SharePartitions {
         }
     }
 
-    /// Prints all share metrics.
+    /// Prints all share metrics to the metrics page. `page.sizes` prints a summary of values as they were recorded, and
+    /// `page.times` converts them from microseconds to milliseconds.
     pub fn print(&self, page: &mut Page) {
-        // A broker that has never opened a session or loaded a share partition prints none.
+        // A broker that has never opened a session or loaded a share partition prints none. `next_owner` rises with
+        // each new session.
         if self.next_owner.load(Ordering::Relaxed) == 0 && self.metrics.load_times.get().is_none() {
             return;
         }
 
         self.metrics.print(page);
         for topic in self.parts.partitions.topics() {
+            // A topic has these counts from its first share request on.
             if let Some(counts) = topic.counts().shares.get() {
                 // These have a name of their own. Under that of the totals, a query with `sum()` would count each
                 // request twice.
@@ -165,14 +168,19 @@ impl SharePartitions {
         page.gauge("kafka_server_sharesessioncache_sharesessionscount", &[], sessions.len() as f64);
         page.gauge("kafka_server_sharesessioncache_sharepartitionscount", &[], sessions.iter().sum::<usize>() as f64);
 
+        // These are the share partitions that this broker leads. The list is copied, so that its lock is not held while
+        // they are printed.
         let all: Vec<_> =
             self.led.lock().values().filter(|led| led.key.group.len() <= MAX_LABEL_BYTES).cloned().collect();
         for led in all {
+            // A share partition has no `machine` before it is loaded and after it is closed.
             let Some(usage) = led.state.lock().machine.as_ref().map(|machine| machine.usage()) else { continue };
             let topic = led.partition.topic_name();
             let number = led.key.partition.to_string();
             let labels = [("group", led.key.group.as_str()), ("topic", topic), ("partition", number.as_str())];
             let name = |name: &str| format!("kafka_server_sharepartitionmetrics_{name}");
+            // `in_flight` counts the offsets from the start offset to the last delivered one, and `ranges` the ranges
+            // in which their state is kept. `archiving` counts the records whose dead letters are not written yet.
             page.gauge(&name("inflightmessagecount"), &labels, usage.in_flight as f64);
             page.gauge(&name("inflightbatchcount"), &labels, usage.ranges as f64);
             page.counter(&name("acquisitionlocktimeout_total"), &labels, usage.lock_timeouts);

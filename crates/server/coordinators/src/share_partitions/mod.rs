@@ -78,7 +78,7 @@ pub struct SharePartitions {
     /// `vltava.share.memory.bytes`.
     max_bytes: usize,
     dead_letter_writes: Semaphore,
-    /// By group.
+    /// The groups whose dead letters would return to a topic that they have come from, by group id.
     loops: Mutex<BTreeMap<Str, dead_letters::Loop>>,
     pub metrics: ShareMetrics,
 }
@@ -114,9 +114,9 @@ impl SharePartitions {
         self.fixed_bytes.get() + self.record_bytes.get()
     }
 
-    /// Takes memory for a session or a partition.
-    /// Returns `None` at the limit. The memory is given back when the result is dropped.
+    /// Takes memory for a session or a partition, until the result is dropped. Returns `None` at the limit.
     fn reserve(&self, bytes: usize) -> Option<Share> {
+        // The bytes count from here on. If the limit is exceeded, dropping `reserved` gives them back.
         let reserved = self.fixed_bytes.share(bytes);
         // New entries may use only part of the limit, so that the existing ones can keep working.
         if self.fixed_bytes.get() <= state_machine::for_newcomers(self.max_bytes) {
@@ -126,19 +126,23 @@ impl SharePartitions {
         None
     }
 
-    /// Attaches a session to a group's share partition, and starts to load that if necessary.
+    /// Attaches a session to a group's share partition, which stays loaded until its last `Attachment` is dropped. If
+    /// the share partition is new, this starts its driver, the task that loads it.
     fn attach(self: &Arc<Self>, group: &Str, partition: &Arc<Partition>) -> Result<Attachment, ErrorCode> {
         let key = ShareKey { group: group.clone(), topic_id: partition.topic_id(), partition: partition.number() };
         let mut all = self.led.lock();
+        // `LedPartition::attach` returns `None` if the entry is closed, or is for an earlier replica of the partition.
         if let Some(attachment) = all.get(&key).and_then(|led| led.attach(partition)) {
             return Ok(attachment);
         }
-        // Java clients retry after this partition error, but not after the codes for limits.
+        // `vltava.share.memory.bytes` is used up. Java clients retry after this partition error, but not after the
+        // codes for limits.
         let memory = self.reserve(PARTITION_BYTES + group.len()).ok_or(ErrorCode::KafkaStorageError)?;
         let leader_epoch = partition.as_leader(|leader| leader.epoch()).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let led = Arc::new(LedPartition::new(self.clone(), key.clone(), partition.clone(), leader_epoch, memory));
+        // A new entry cannot reject this. The attachment comes first, because the driver unloads an entry that has
+        // none.
         let attachment = led.attach(partition).ok_or(ErrorCode::NotLeaderOrFollower);
-        // This replaces an entry that is closed, or that belongs to an earlier replica.
         all.insert(key, led.clone());
         drop(all);
         self.parts.background.spawn(driver::Driver(led).run());

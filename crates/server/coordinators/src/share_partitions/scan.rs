@@ -18,7 +18,8 @@ const MAX_BATCHES: usize = 4_096;
 /// After a small batch, the next headers are read in one piece.
 const SMALL_BATCH_BYTES: u32 = 2 * 1024;
 const CHUNK_BYTES: u32 = 16 * 1024;
-/// The size of a verified read. In a compacted log, one serves many batches.
+/// The size of a verified read, in which the log checks the CRCs and reports the gaps that it cannot explain. In a
+/// compacted log, one such read serves many batches.
 const VERIFIED_BYTES: usize = 64 * 1024;
 /// The log checks every header of a read, and a fetch usually wants far fewer records than its bytes allow. So the
 /// first read is small, and each further one is larger by a factor.
@@ -36,8 +37,7 @@ pub(super) struct Scanned {
 }
 
 impl Scanned {
-    /// Cuts the data to the batches from the first to the last acquired record.
-    /// Returns `None` if nothing was acquired.
+    /// Cuts the data to the batches from the first to the last acquired record. `None` if nothing was acquired.
     pub(super) fn delivery(&self, acquired: Vec<Acquired>) -> Option<Delivery> {
         let first = acquired.first()?.first;
         let end = acquired.last()?.end;
@@ -87,7 +87,8 @@ pub(super) fn read(
 
 /// The batches from an offset on, until they have enough records for the fetch.
 ///
-/// A redelivery reads them in full from the file, so that a read error or corruption cannot use up their attempts.
+/// A redelivery reads them in full from the file and checks their CRCs, so that a read error or corruption cannot use
+/// up the records' delivery attempts.
 pub(super) fn batches(
     partition: &Partition,
     from: Offset,
@@ -107,8 +108,8 @@ pub(super) fn batches(
     }
 }
 
-/// The batches of one read.
-/// Returns `None` if the log has no data there.
+/// Reads the log once from the offset `from`, and lists its batches up to `limits.max_records` or `MAX_BATCHES`.
+/// `None` if the log has no data there.
 fn scan(
     partition: &Partition,
     from: Offset,
@@ -118,7 +119,7 @@ fn scan(
 ) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
     let Some(mut data) = read.data else { return Ok(None) };
-    // Without the copy in memory, the bytes come from the file.
+    // A redelivery must read and check the file, so the slice's copy of the bytes in memory is dropped.
     if is_redelivery && let ReadData::Local(slice) = &mut data {
         slice.bytes = None;
     }
@@ -146,13 +147,16 @@ fn scan(
         while let Some((producer, _)) = aborted.next_if(|&(_, first)| first <= header.last_offset()) {
             aborting.insert(producer);
         }
+        // A control batch is the marker that ends the producer's transaction.
         if header.is_control() {
             aborting.remove(&header.producer_id());
         }
 
         let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id());
+        // A skipped batch is listed for its offsets, but has no records to deliver.
         let is_skipped = is_aborted || has_no_records(&header);
-        // The header of a compressed message of format 0 or 1 lacks its first offset.
+        // The first batch may begin before `from`. The header of a compressed message of format 0 or 1 lacks its first
+        // offset.
         let first = if header.is_legacy() { next } else { header.base_offset().max(next) };
         next = header.next_offset();
         records += if is_skipped { 0 } else { next - first };
@@ -189,6 +193,7 @@ struct Headers<'s> {
     position: u32,
     /// The bytes from `position` on that are read already.
     buffered: Bytes,
+    /// The size of the previous batch. It starts at `u32::MAX`, so that the first header is read alone.
     last_size: u32,
     /// The remaining batches of the last verified read.
     verified: Bytes,
@@ -228,10 +233,11 @@ impl<'s> Headers<'s> {
             return Err(ErrorCode::CorruptMessage);
         }
 
-        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair. So a
-        // batch that may come from the disk gets a CRC check. So does one whose header makes the group skip offsets.
+        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair. A
+        // batch therefore gets a CRC check if it may come from the disk, or if its header makes the group skip offsets.
         let is_unbuffered = matches!(self.data, ReadData::Local(FileSlice { bytes: None, .. }));
         let may_be_from_disk = is_unbuffered && expected.start < self.partition.log().recovery_point();
+        // A header skips offsets if the batch has no records, or if its count does not match its offset range.
         if self.checks_all
             || may_be_from_disk
             || has_no_records(&header)
@@ -246,7 +252,8 @@ impl<'s> Headers<'s> {
         self.position += self.last_size;
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
 
-        // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
+        // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors. Otherwise the log
+        // must confirm the gap.
         let end = header.next_offset();
         if let ReadData::Local(slice) = self.data
             && (header.base_offset() > expected.start
@@ -273,7 +280,7 @@ impl<'s> Headers<'s> {
     /// Checks that a verified read finds this batch as the first of the range. It tells a gap from a corrupt batch.
     fn verify(&mut self, header: &Header, range: Range<Offset>) -> Result<(), ErrorCode> {
         let log = self.partition.log();
-        // The first segment can begin after the log start offset.
+        // No segment has `range.start` if the first one begins after the log start offset.
         let mut from = if log.segment_range(range.start).is_some() { range.start } else { header.last_offset() };
         loop {
             while let Ok(found) = Header::parse_stored(&self.verified) {
@@ -297,10 +304,10 @@ impl<'s> Headers<'s> {
         }
     }
 
-    /// Starts the repair of the segment with this offset.
-    /// Returns the error for the fetch.
+    /// Starts the repair of the segment with this offset, and returns the error for the fetch.
     fn corrupt(&self, offset: Offset, reason: &dyn std::fmt::Display) -> ErrorCode {
         if let Some(segment) = self.partition.log().segment_range(offset) {
+            // With `Gaps::Allowed`, the repair accepts the gaps that the log can explain.
             self.partition.note_corruption(segment.start, Gaps::Allowed, reason);
         }
         ErrorCode::CorruptMessage

@@ -52,7 +52,7 @@ struct Slot {
 pub struct ConnectionSessions(Mutex<Vec<Weak<ShareSession>>>);
 
 impl ConnectionSessions {
-    /// The connection is closed.
+    /// Ends the sessions when the connection closes. Each one that is still open counts as an eviction.
     pub fn end(&self) {
         let sessions = std::mem::take(&mut *self.0.lock());
         for session in sessions.iter().filter_map(Weak::upgrade).filter(|session| !session.has_ended()) {
@@ -69,7 +69,9 @@ impl Drop for ConnectionSessions {
 }
 
 impl SharePartitions {
-    /// Opens a session. It takes over the locks of the member's previous one. `None` at a limit.
+    /// Opens a session, which ends the member's previous one and takes over its record locks. Returns `None` at the
+    /// memory limit of share groups, or at `group.share.max.share.sessions`, which does not apply to such a
+    /// replacement.
     pub fn open_session(
         self: &Arc<Self>,
         (group, member): &(Str, Str),
@@ -78,10 +80,11 @@ impl SharePartitions {
         // The copies do not keep the request's buffer alive.
         let key = (group.detached(), member.detached());
         let config = GroupConfig::of(&self.parts, group);
+        // The bytes count against the memory limit until the session drops `memory`.
         let memory = self.reserve(SESSION_BYTES + group.len())?;
         let mut sessions = self.sessions.lock();
         // The owner is the id under which the member holds record locks. A slot is the session's entry for one
-        // partition.
+        // partition. `take_slots` ends the old session without releasing its locks.
         let (owner, mut slots) = match sessions.get(&key).and_then(|old| Some((old.owner, old.take_slots()?))) {
             Some(inherited) => inherited,
             None if sessions.len() >= self.parts.settings.get_int("group.share.max.share.sessions") as usize => {
@@ -89,11 +92,13 @@ impl SharePartitions {
             }
             None => (self.next_owner.fetch_add(1, Ordering::Relaxed), BTreeMap::new()),
         };
-        // The new session names its own partitions. An inherited one stays only while the member holds records of it.
+        // The new session's requests list the partitions to fetch. An inherited one stays only while the member holds
+        // records of it.
         for slot in slots.values_mut() {
             slot.is_fetched = false;
         }
         slots.retain(|_, slot| slot.has_locks_of(owner));
+        // The request that opens a session has the epoch 0, so the next one has 1.
         let session = Arc::new(ShareSession {
             shares: self.clone(),
             key: key.clone(),
@@ -104,6 +109,7 @@ impl SharePartitions {
             _memory: memory,
         });
         sessions.insert(key, session.clone());
+        // The connection remembers its sessions, so that it can end them when it closes.
         let mut opened = connection.0.lock();
         opened.retain(|session| session.strong_count() > 0);
         opened.push(Arc::downgrade(&session));
@@ -133,6 +139,7 @@ fn epoch_after(epoch: i32) -> i32 {
 
 impl Slot {
     fn has_locks_of(&self, owner: Owner) -> bool {
+        // `machine` is the share partition's state machine, which is `None` before it is loaded and after it is closed.
         let has_locks =
             |led: &LedPartition| led.state.lock().machine.as_ref().is_some_and(|machine| machine.is_locked_by(owner));
         self.attachment.as_ref().is_some_and(|attachment| has_locks(&attachment.led))
@@ -175,7 +182,8 @@ impl ShareSession {
         }
     }
 
-    /// Adds and removes partitions. Returns those to fetch, or `None` if the memory for them is missing.
+    /// Adds and removes partitions. Returns those to fetch, or `None` if the memory for them is missing. A forgotten
+    /// partition keeps its slot while the member holds records of it.
     pub fn update(
         &self,
         added: impl Iterator<Item = PartitionId>,

@@ -1,4 +1,5 @@
-//! The conditions that follow from the state of share partitions.
+//! The conditions that follow from the state of share partitions. A condition is a problem that is reported to
+//! operators, with a cause and a remedy.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ impl SharePartitions {
         let all: Vec<_> = self.led.lock().values().cloned().collect();
         found.extend(all.iter().flat_map(|led| [led.blocked_window(now), led.disabled_letters()]).flatten());
         let mut loops = self.loops.lock();
-        // A loop of dead letters is reported until it expires, or until the group gets another dead letter topic.
+        // A loop means that letters keep passing from one dead letter topic to another. It is reported until it
+        // expires, or until the group gets another dead letter topic.
         loops.retain(|group, found_loop| {
             now < found_loop.until && GroupConfig::of(&self.parts, group).dead_letter_topic == found_loop.topic
         });
@@ -92,13 +94,17 @@ impl LedPartition {
         is_disabled.then(|| DEAD_LETTERS_DISABLED.because(DEAD_LETTERS_DISABLED.usual_cause).group(&self.key.group))
     }
 
-    /// Reports a window of in-flight records that has stayed full at the same offset for longer than a lock lasts,
-    /// while sessions are attached and the log has more records.
+    /// Reports a window that has stayed full at the same offset for longer than a lock lasts, while share sessions
+    /// include the partition and the log has more records. The window is the in-flight records, from the start offset
+    /// to the last delivered one. While it is full, no new record is delivered.
     fn blocked_window(&self, now: Duration) -> Option<Condition> {
         let state = &mut *self.state.lock();
-        // Each early return below leaves `blocked` empty, which restarts the time.
+        // `blocked` has the end of the full window, and when a call first found it there. Each `?` below leaves it
+        // empty, which restarts the time.
         let earlier = state.blocked.take();
+        // `machine` has the delivery state, and is `None` unless that is loaded.
         let machine = state.machine.as_ref().filter(|_| state.attachments > 0)?;
+        // `blocked_at` is the first offset after the window, if that is full and has no record to deliver again.
         let end = machine.blocked_at().filter(|end| *end < self.partition.readable_end(state.config.isolation))?;
         let since = earlier.filter(|(offset, _)| *offset == end).map_or(now, |(_, since)| since);
         state.blocked = Some((end, since));
@@ -107,13 +113,16 @@ impl LedPartition {
             return None;
         }
         let start = machine.start_offset();
+        // `finished` counts the in-flight records that are in a final state, and `archiving` those that are not yet
+        // written to the dead letter topic.
         let usage = machine.usage();
         let cause = format!(
             "the window from offset {start} is full: {} records are unfinished, and {} of these wait for a dead letter",
             usage.in_flight - usage.finished,
             usage.archiving
         );
-        // With a back-off, finished records do not count toward the window, so the smallest one helps if there are any.
+        // With any retry back-off, finished records do not count toward the window. So the smallest back-off is the
+        // remedy if there are such records, and otherwise the largest window that the broker allows.
         let setting = if options.backoff_ms == 0 && usage.finished > 0 {
             "vltava.share.retry.backoff.ms=1".to_owned()
         } else {

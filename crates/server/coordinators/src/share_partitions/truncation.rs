@@ -24,31 +24,33 @@ pub(super) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> LeaderEpoch {
     epochs.iter().rfind(|epoch| epoch.start_offset <= offset).map_or(NO_EPOCH, |epoch| epoch.epoch)
 }
 
-/// The leader epoch of the record before this offset.
-/// It comes with that epoch's start and its predecessor. `None` if the log has no earlier record.
+/// The leader epoch of the record before this offset, with that epoch's start offset and the epoch before it. `None`
+/// if the log has no earlier record.
 pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoch> {
     let EpochStart { epoch, start_offset } = *epochs.iter().rfind(|epoch| epoch.start_offset < end)?;
     Some(LogEpoch::Record { epoch, start_offset, previous: epoch_at(epochs, start_offset - 1) })
 }
 
-/// The offset from which this log may differ from the one that a state describes. The state ends before `end`.
-/// `unclean` has the epochs of the last two unclean elections.
-/// `known` is what the state has stored about its log: the epoch of its last record, or the partition's epoch when its
-/// start offset was reset.
+/// The offset from which this log may differ from the one that a share group's stored state describes. The result is
+/// within the log. The state ends before `end`. `known` is what the state has stored about its log: the epoch of its
+/// last record, or the partition's epoch when its start offset was reset. `unclean` has the epochs of the last two
+/// unclean elections.
 pub(super) fn common_end(
     partition: &Partition,
     known: Option<LogEpoch>,
     end: Offset,
     unclean: [LeaderEpoch; 2],
 ) -> Result<Offset, ErrorCode> {
-    // Without that, only a log that ends too early can be detected.
+    // Without a stored epoch, only a log that ends too early can be detected.
     let Some(known) = known else { return Ok(partition.log_end()) };
     let epochs = epochs_of(partition)?;
     let end_here = end.min(partition.log_end());
     let common = match (known, common_by_epochs(&epochs, known)) {
         (_, Some(common)) => common,
+        // The log has no record of the reset's epoch, which is normal if nothing was written in it.
         (LogEpoch::Reset(epoch), None) => common_by_elections(&epochs, epoch, end_here, unclean),
-        // A replica that was copied after compaction lacks the epochs whose records were all removed.
+        // A replica that was copied after compaction lacks the epochs whose records were all removed. That explains the
+        // missing epoch if the log has no batch from the epoch's start up to `end`.
         (LogEpoch::Record { epoch, start_offset, .. }, None)
             if first_batch_offset(partition, start_offset).is_some_and(|first| first >= end) =>
         {
@@ -73,7 +75,8 @@ fn common_by_elections(epochs: &[EpochStart], epoch: LeaderEpoch, end: Offset, u
     if unclean[0] > epoch_at(epochs, common - 1) && unclean[1] > epoch { 0 } else { common }
 }
 
-/// Two logs with the same epoch are equal until it ends in one of them. `None` if this log has no known epoch.
+/// Two logs with the same epoch are equal until it ends in one of them. Returns that offset, or `None` if this log has
+/// none of the epochs that `known` names.
 fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
     let has = |epoch: LeaderEpoch| epochs.iter().any(|known| known.epoch == epoch);
     let end = |epoch: LeaderEpoch| end_of_epoch(epochs, epoch);
@@ -87,7 +90,7 @@ fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
 
 /// The base offset of the first batch that a read at this offset returns.
 fn first_batch_offset(partition: &Partition, offset: Offset) -> Option<Offset> {
-    // A limit of one byte, with "at least one batch", reads exactly one batch.
+    // A limit of one byte, with `true` for at least one batch, reads exactly one batch.
     let bytes = scan::read(partition, offset, 1, true, Isolation::Uncommitted).ok()?.data?.read().ok()?;
     Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
 }

@@ -1,4 +1,6 @@
-//! Loads share partitions that have work but no worker: dead letters to write, or deleted records to count.
+//! Loads share partitions that have work but no consumer whose fetch would load them: dead letters to write, or records
+//! to count that were deleted before the group read them. A dead letter is the copy of a record that the group has
+//! given up on, in its dead letter topic.
 //!
 //! A leader does not know which groups read its partitions, so each share coordinator looks through its states and asks
 //! the leaders. Apache Kafka and earlier versions ignore that request, and load a share partition at its first fetch.
@@ -26,16 +28,18 @@ impl SharePartitions {
         let key = ShareKey { group: group.detached(), topic_id, partition: number };
         let loaded = self.led.lock().get(&key).cloned();
         match (loaded, partition) {
-            // Even an empty change applies the log start offset and wakes the writer of dead letters.
+            // Even an empty change applies the log start offset and wakes the writer of dead letters. It returns `None`
+            // while the state is still loading.
             (Some(led), _) => led.change(|_, _| ()).unwrap_or_default(),
-            // After an error the coordinator asks again.
-            // Attaching starts the load. The share partition then stays only while it has work.
+            // Attaching starts the load, and the share partition then stays only while it has work. An error is
+            // ignored, because the coordinator asks again.
             (None, Some(partition)) => drop(self.attach(&key.group, &partition)),
             (None, None) => {}
         }
     }
 
-    /// One round for the share coordinators on this broker.
+    /// Finds the share partitions with work among the states in this broker's share coordinators, and has their leaders
+    /// load them. Failures are ignored, because the next periodic call finds the same work again.
     pub(crate) async fn load_unattended(self: &Arc<Self>, brokers: &BrokerClient) {
         let mut started = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
@@ -48,15 +52,17 @@ impl SharePartitions {
         });
 
         let partitions: BTreeSet<_> = started.iter().map(|(key, ..)| (key.topic_id, key.partition)).collect();
+        // This gets the log start offsets from the leaders. It leaves out a partition whose leader fails.
         let log_starts = self.log_offsets(brokers, LogEnd::Earliest, &partitions).await;
 
+        // The share partitions that other brokers lead, by leader and group.
         let mut remote = BTreeMap::<NodeId, BTreeMap<Str, Vec<PartitionId>>>::new();
         for (key, start_offset, has_letters) in started {
             let id = (key.topic_id, key.partition);
             let image = self.parts.cluster.image();
             let Some(topic) = image.topic_by_id(key.topic_id) else { continue };
-            // A group behind the log start offset has lost records. A mirror's copy is exempt, because there the start
-            // offset follows that of the source's group with a delay.
+            // A group behind the log start offset has lost records. A mirror's read-only copy of another cluster's
+            // topic is exempt, because there the group's start offset follows that of the source's group with a delay.
             let is_behind = log_starts.get(&id).is_some_and(|log_start| start_offset < *log_start)
                 && image.read_only_topic(&topic.name).is_none();
             match image.leader_of(&topic.name, key.partition).filter(|_| has_letters || is_behind) {

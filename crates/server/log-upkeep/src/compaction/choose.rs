@@ -1,5 +1,5 @@
-//! Chooses the next log to compact. A scan of all logs queues those that are due, the one with the largest dirty part
-//! first.
+//! Chooses the next log to compact. A scan of all logs queues those that are due, the one with the highest dirty ratio
+//! first. That is the fraction of the log's cleanable bytes that no run has compacted yet.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -44,8 +44,8 @@ impl Taken {
 
 /// Leaves a log alone for a while. Retention, a deletion or a repair may remove the cause meanwhile.
 pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn std::fmt::Display) {
-    // The raiser holds the health condition until it is dropped. That happens under the lock, which the metrics also
-    // take, so it must not wait for a disk.
+    // The raiser holds the health condition until it is dropped. It is dropped under the lock of `taken`, which the
+    // metrics also take, so it must be of the kind that never waits for a disk.
     let raiser = compaction.logs.conditions.non_blocking_raiser();
     let name = log.partition();
     raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
@@ -56,8 +56,7 @@ pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn s
     taken.uncleanable.insert(name.clone(), Uncleanable { _raiser: raiser, failures, next_attempt });
 }
 
-/// A log has been compacted, or has nothing to compact.
-/// Ends its condition, if it had one.
+/// Ends the condition of a log that has been compacted or is not due, if it had one.
 pub(super) fn mark_cleanable(compaction: &Compaction, name: &TopicPartition) {
     let earlier = compaction.taken.lock().uncleanable.remove(name);
     if earlier.is_some() {
@@ -73,9 +72,9 @@ pub(super) struct Choice {
     pub(super) cleanable: Cleanable,
 }
 
-/// Visits all compacted logs, and replaces the queue. Returns the idle ones that wait for a silent replica.
-/// A log waits for a replica if it has kept expired tombstones or markers that the replica may lack. A silent one was
-/// in the ISR, but did not respond.
+/// Visits all compacted logs, and replaces the queue. Returns the logs that are not being compacted and have kept
+/// expired tombstones or markers for a silent replica, which is one that was in the ISR but did not respond.
+/// The caller queries those replicas again, because the log's next run may be days away.
 pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let mut due = Vec::new();
     let mut with_silent_replicas = Vec::new();
@@ -86,6 +85,7 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     for partition in compaction.logs.partitions.all().iter().filter(|partition| partition.log().options().compact) {
         let name = partition.log().partition();
         compacted.insert(name.clone());
+        // `awaited` is the replicas for which the log's last run has kept expired tombstones or markers.
         let is_waiting = partition.awaited().iter().any(|awaited| awaited.is_silent);
         if is_waiting && !compaction.taken.lock().running.contains(name) {
             with_silent_replicas.push(partition.clone());
@@ -94,6 +94,8 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
         let Some(choice) = examine(compaction, partition) else { continue };
         let ratio = choice.cleanable.dirty_ratio();
         dirtiest = dirtiest.max(ratio);
+        // `overdue_ms` is how long the log has had records older than `max.compaction.lag.ms`. The two maxima are
+        // metrics.
         longest_delay_ms = longest_delay_ms.max(choice.cleanable.overdue_ms);
         if choice.if_due().is_some() {
             due.push((ratio, name.clone()));
@@ -103,6 +105,7 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     }
     compaction.stats.record_scan(compaction.logs.clock.now_ms(), dirtiest, longest_delay_ms);
 
+    // `shared_sort_by` is a `sort_by` that compiles to less code.
     due.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
     let mut taken = compaction.taken.lock();
     taken.queue = due.into_iter().map(|(_, name)| name).collect();
@@ -140,7 +143,7 @@ fn replica_of(compaction: &Compaction, name: &TopicPartition) -> Option<Arc<Part
     compaction.logs.partitions.topic(&name.topic)?.partition(name.partition)
 }
 
-/// What there is to compact in a log now. `None` if it must be left alone.
+/// What there is to compact in a log now. `None` if there is nothing, or if the log must be left alone.
 fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice> {
     let log = partition.log().clone();
     let name = log.partition();
@@ -155,6 +158,7 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
         None
     });
     let cleanable = log.cleanable(cleaned_to, compaction.logs.clock.now_ms());
+    // `cleanable` is `Ok(None)` if compaction is off or the log is empty.
     let cleanable = cleanable.inspect_err(|error| mark_uncleanable(compaction, &log, error)).ok()??;
     // The checkpointed offset is outside the log, and is replaced.
     if cleanable.is_reset

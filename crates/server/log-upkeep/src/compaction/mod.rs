@@ -46,6 +46,7 @@ pub struct Compaction {
     logs: LogManager,
     moves: Arc<Moves>,
     brokers: BrokerClient,
+    /// The queue of logs that are due, and the logs that a scan skips: those in a run, and those that are uncleanable.
     taken: Mutex<Taken>,
     pace: Pace,
     pub stats: Stats,
@@ -57,9 +58,9 @@ impl Compaction {
     }
 }
 
-/// The brokers for which a replica keeps expired tombstones or transaction markers.
-/// The list is from its last compaction. A broker is left out once it is no replica any more, or has rejoined the ISR.
-/// One that was in the ISR and did not respond (`is_silent`) stays.
+/// The brokers for which a replica has kept expired tombstones or transaction markers at its last compaction. A broker
+/// is left out once it is no replica any more, or has rejoined the ISR. One that was in the ISR and did not respond
+/// (`is_silent`) stays.
 pub fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
     let still_behind = partition.awaited().into_iter().filter(|awaited| {
         let registration = image.partition(partition.topic_name(), partition.number());
@@ -85,6 +86,8 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
             let scanning = compaction.clone();
             // An error means that the work panicked, which was reported when it happened.
             let with_silent_replicas = group.blocking(move || scan(&scanning)).await.unwrap_or_default();
+            // A silent replica is an ISR member that did not respond in a log's last run. One that responds now is
+            // taken off the list for `awaited`, because the next run may be days away.
             other_replicas::query_silent_again(&compaction, &with_silent_replicas).await;
             scanned_at = Some(tasks::now());
         }
@@ -105,8 +108,8 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
     }
 }
 
-/// Stores the progress since the last scan, and queues the logs that are due. Returns the partitions whose last
-/// run has missed the response of a replica.
+/// Stores the progress since the last scan, and queues the logs that are due. Returns the partitions in whose last
+/// run a member of the ISR did not respond.
 fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let directories = (0..).map_while(|index| compaction.logs.directories.at(index));
     for directory in directories.filter(|directory| directory.failure().is_none()) {
@@ -182,7 +185,9 @@ enum Done {
     Uncleanable,
 }
 
-/// Compacts one log on this thread, and stores how far it is clean. `replicated` is what the other replicas have.
+/// Compacts one log on this thread, and stores how far it is clean. All other replicas have the log up to
+/// `replicated.offset`, which is `None` if there is no other replica.
+/// `choice.cleanable` is the range to compact, whose records from `first_dirty` on have not been compacted before.
 fn clean(
     compaction: &Compaction,
     choice: &Choice,
@@ -208,11 +213,13 @@ fn clean(
         &remove_later,
     ) {
         Ok(Some(cleaned)) => {
+            // `awaits_replicas` means that the run has kept expired tombstones or markers for other replicas. The
+            // partition then remembers those outside the ISR or without a response (`behind`), for `awaited` to report.
             let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
             choice.partition.set_awaited(awaited);
-            // A truncation into the compacted records must see their end, also after a crash. No election causes one
-            // while every replica has them, so the write can wait: `raise_cleaned_to` defers it, `set_cleaned_to` does
-            // not.
+            // The checkpoint says how far the log is compacted, and a truncation into those records must find that
+            // offset there, also after a crash. If every replica has them, no election causes such a truncation, so
+            // `raise_cleaned_to` may defer the write to the next scan. `set_cleaned_to` writes at once.
             let stored = if replicated.offset.is_none_or(|offset| offset >= cleaned.end) {
                 choice.directory.raise_cleaned_to(&choice.log, cleaned.end)
             } else {
@@ -222,6 +229,7 @@ fn clean(
                 tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
+            // This ends the report of an earlier failure, if the log was marked as uncleanable.
             choose::mark_cleanable(compaction, partition);
             report_run(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
             done
@@ -233,8 +241,8 @@ fn clean(
             choice.partition.note_damage(&error);
             Done::Nothing
         }
-        // These errors only mean a lack of disk space or file descriptors, or a failed disk. A deleted log needs no
-        // compaction.
+        // These errors say nothing about the log's content, so it is not marked as uncleanable. They mean a lack of
+        // disk space or file descriptors, a failed disk, or a deleted log.
         Err(
             error @ (StorageError::DiskFull { .. }
             | StorageError::Io { .. }
@@ -252,6 +260,8 @@ fn clean(
     }
 }
 
+/// Records a finished run in the metrics, and logs it. A run reads the log once to build the offset map
+/// (`map_bytes_read`), and again to rewrite the segments (`bytes_read`).
 fn report_run(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
     let partition = choice.log.partition();
     let stats = cleaned.stats;

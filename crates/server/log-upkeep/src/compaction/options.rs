@@ -12,18 +12,24 @@ const SMALLEST_TABLE_BYTES: usize = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Options {
-    /// 0: nothing is compacted.
+    /// The number of cleaner threads. With 0, which `log.cleaner.enable=false` also gives, nothing is compacted.
     pub(super) threads: usize,
+    /// How long the cleaner sleeps when no log needs compaction.
     pub(super) backoff: Duration,
     pub(super) bytes_per_second: f64,
+    /// The memory for the offset maps of all threads. Such a map has the last offset of each key.
     dedupe_bytes: usize,
+    /// How full an offset map may get.
     load_factor: f64,
+    /// The memory for the read and write buffers of all threads.
     io_bytes: usize,
-    /// False if acknowledgements never wait for the disk either (`vltava.durability=kafka`).
+    /// Whether a run fsyncs the log first, so that a power failure cannot lose both a removed record and its successor.
+    /// It is false with `vltava.durability=kafka`, where acknowledgements never wait for the disk either.
     fsyncs_first: bool,
 }
 
 impl Options {
+    /// Reads the broker's settings, including its dynamic configs. A negative count, time or size counts as 0.
     pub(super) fn of(compaction: &Compaction) -> Options {
         let settings = compaction.logs.live_settings();
         let size = |bytes: i64| usize::try_from(bytes).unwrap_or(0);

@@ -1,5 +1,6 @@
-//! Before each run, a replica queries all others for how much of the log they have. Tombstones and transaction markers
-//! stay from the lowest offset on. Nothing is remembered, so elections, restarts and reassignments need no handling.
+//! Before each run of compaction, a replica queries all others for how much of the log they have. Tombstones and
+//! transaction markers stay from the lowest offset on, because a replica that missed one would keep a deleted key or an
+//! open transaction. Nothing is remembered, so elections, restarts and reassignments need no handling.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Replicated {
     /// All have the log up to here. `None` if there is no other replica.
     pub(super) offset: Option<Offset>,
-    /// Those that are outside the ISR or did not respond.
+    /// Those that are outside the ISR or did not respond. They are reported if the run keeps expired tombstones.
     pub(super) behind: Vec<Awaited>,
 }
 
@@ -40,6 +41,7 @@ pub(super) async fn query(compaction: &Compaction, partition: &Partition) -> Rep
         let offset = progress_of(compaction, partition, node, is_in_isr).await;
         replicated.offset = Some(replicated.offset.unwrap_or(Offset::MAX).min(offset.unwrap_or(0)));
         if offset.is_none() || !is_in_isr {
+            // `is_silent` marks a member of the ISR that did not respond.
             replicated.behind.push(Awaited { node, is_silent: is_in_isr });
         }
     }
@@ -54,6 +56,7 @@ pub(super) async fn query_silent_again(compaction: &Compaction, partitions: &[Ar
         let mut remaining = Vec::new();
         for awaited in partition.awaited() {
             if awaited.is_silent && !still_silent.contains(&awaited.node) {
+                // `true` treats it as a member of the ISR, which a silent replica was at the last run.
                 if progress_of(compaction, partition, awaited.node, true).await.is_some() {
                     continue;
                 }
@@ -70,6 +73,7 @@ async fn progress_of(compaction: &Compaction, partition: &Partition, node: NodeI
     if compaction.logs.cluster.image().broker(node)?.fenced {
         return None;
     }
+    // The default query requests the replica's high watermark, and the leader epoch of the record before it.
     match tasks::timeout(QUERY_TIMEOUT, partition.query(&compaction.brokers, node, ReplicaQuery::default())).await? {
         Ok(response) if response.error_code == 0 => {
             // After an unclean election, a replica may still have other records at these offsets.

@@ -11,7 +11,8 @@
 //! current one cancels it. A shutdown leaves the copy's directory as a marker, so the next start restarts the move, as
 //! it does after a crash.
 //!
-//! A move of the balancer also keeps to the balancer's rate, and ends when the balancer is turned off.
+//! The *balancer* is the background task that evens out the use of the disks. Its moves also keep to its own rate, and
+//! end when it is turned off.
 
 mod report;
 
@@ -50,6 +51,7 @@ pub struct Moves {
 
 #[derive(Debug, Default)]
 struct Table {
+    /// The number of the last move that was started. It tells a move from one that has replaced it.
     next: u64,
     moving: HashMap<TopicPartition, Moving>,
     /// Moves that failed since the start.
@@ -109,7 +111,6 @@ impl Moves {
     }
 
     /// The moves of the balancer, each with the index of its target directory.
-    /// The balancer is the background task that evens out the use of the disks.
     pub fn of_balancer(&self) -> Vec<(Arc<Partition>, usize)> {
         let targets: Vec<(TopicPartition, usize)> = {
             let table = self.table.lock();
@@ -177,10 +178,14 @@ pub fn begin_for_balancer(moves: &Arc<Moves>, partition: &Arc<Partition>, target
 }
 
 /// Starts a move, which replaces any other of this partition. A target that is the current directory only cancels.
+/// `ErrorCode::None` means that the request is accepted, and the copy continues in the background.
 fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: Origin) -> ErrorCode {
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
+    // A new request clears the failure of the partition's last move.
     table.left_behind.remove(&name);
+    // The same move is already running, or there is nothing to move or cancel. A move with another origin is replaced,
+    // because the origin decides its rate and whether turning off the balancer ends it.
     match table.moving.get(&name) {
         Some(moving) if moving.target == target && moving.origin == origin => return ErrorCode::None,
         None if partition.directory() == target => return ErrorCode::None,
@@ -191,6 +196,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
         // The broker is shutting down.
         return ErrorCode::KafkaStorageError;
     }
+    // A cancellation needs no online directories. It gets a task too, which ends the former move and copies nothing.
     if partition.directory() != target
         && let Err(code) = usable(moves, partition, target)
     {
@@ -216,6 +222,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
                 let _ = former.task.await;
             }
             run(&moves, &partition, target, origin, progress, cancel).await;
+            // `start` holds this lock until it has inserted the entry, so the entry is there by now.
             let mut table = moves.table.lock();
             // A later move may have replaced this entry, and must stay.
             if table.moving.get(partition.log().partition()).is_some_and(|moving| moving.number == number) {
@@ -302,6 +309,7 @@ fn move_log(
     let pace = |bytes| {
         // What producers write meanwhile is not held to the balancer's rate, or its move might never end.
         let rate = bytes_per_second(moves, origin == Origin::Balancer && progress.bytes() <= first_size);
+        // `take` blocks for as long as the rate requires, and returns false once the move is cancelled.
         let goes_on = moves.pace.take(bytes, rate, &moves.logs.clock, cancel);
         if moves.stop.is_cancelled() {
             storage::MoveControl::Stop
@@ -315,6 +323,7 @@ fn move_log(
     // This runs when the log is in its new directory, before any append there.
     let on_moved = || partition.set_directory(target);
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
+    // The inner `Err` is the `Stop` or `Cancel` with which `pace` has ended the move.
     match to.move_log(log, from, Move::new(progress, &pace, &on_moved))? {
         Ok(removal) => {
             // The old files are deleted after a delay that lets their readers finish.

@@ -28,6 +28,7 @@ pub async fn keep_reported(moves: Arc<Moves>) {
             Ok(()) => {
                 retry.succeeded();
                 tasks::sleep(PAUSE).await;
+                // The notification means that the controller may have the wrong directory for a replica.
                 moves.logs.partitions.activity().directories.notified().await;
             }
             Err(error) => {
@@ -38,10 +39,13 @@ pub async fn keep_reported(moves: Arc<Moves>) {
     }
 }
 
-/// The directory that must be reported to the controller for an open replica, if the registration has another.
+/// The directory id to report to the controller for an open replica on the broker `node`. `registration` is the
+/// partition's state in the metadata. Returns `None` if that has the right id already, if it does not list this
+/// replica, or if the report must wait.
 ///
-/// A corrupt replica is given up only if another one is intact and the ISR is large enough without it. Otherwise
-/// its intact records are worth more than its replacement.
+/// To give up a replica is to report it as LOST, after which its log is fetched again from the leader. A corrupt
+/// replica is given up only if another one is intact and the ISR is large enough without it. Otherwise its intact
+/// records are worth more than its replacement.
 pub fn assignment_due(
     directories: &Directories,
     node: NodeId,
@@ -49,24 +53,28 @@ pub fn assignment_due(
     registration: &PartitionRegistration,
 ) -> Option<Uuid> {
     let known = registration.directory_of(node)?;
-    // A log that was opened without its first segments stays LOST until its partition has a leader. An ordinary
-    // election would not notice that it lacks its first records.
+    // `remains_of_open` is `Some` for a log that was opened without its first segments, is LOST in the metadata, and
+    // has no leader. It must stay LOST, because an ordinary election would not notice that it lacks its first records.
     if directories.remains_of_open(replica, registration, node).is_some() {
         return None;
     }
-    // A corrupt replica is replaceable once another one has verified its log. It is given up by reporting it as LOST.
-    // One that is LOST already stays so, unless the partition needs it for an election.
+    // A corrupt replica is replaceable once another one has verified its log. One that is LOST already stays so, unless
+    // the partition has no leader or lists it as an eligible leader replica, and so may need it for an election.
     let is_given_up = replica.is_replaceable()
         && match known {
             Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
+            // `others_needed` is the minimum ISR size. It is 1 if the corruption has left a hole in the offsets,
+            // because consumers that skip records are worse than an ISR that is too small for a while.
             _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.others_needed(),
         };
-    // A follower that starts later than its leader has lost records, and is fetched again.
+    // A follower whose log starts later than its leader's has lost records, and is fetched again.
     let is_given_up = is_given_up || replica.lacks_first_records();
+    // `replica.directory()` is an index into this broker's log directories.
     let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
 
-    // A replica that is fetched again stays offline for the controller until its leader has responded to a fetch. But a
-    // log with records must stay electable if its leader is lost before that.
+    // A replica that is fetched again is not reported, and so stays offline for the controller, until its leader has
+    // responded to a fetch. Until then, the leader may still count the end of the old log for it. But a log with
+    // records must become electable if its leader is lost before that.
     let is_follower = registration.has_leader() && registration.leader != node;
     let must_wait = replica.awaits_first_fetch() && (is_follower || replica.log().size() == 0);
     (due != known && !must_wait).then_some(due)
@@ -99,6 +107,8 @@ async fn report(moves: &Moves) -> Result<(), String> {
             directories: grouped(std::mem::replace(&mut all, rest)),
         };
         let error = match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
+            // The results for single partitions are not checked. Each report compares all replicas with the metadata
+            // again.
             Ok(Answer::AssignReplicasToDirs(Ok(_))) => continue,
             Ok(Answer::AssignReplicasToDirs(Err(refusal))) => refusal.to_string(),
             Ok(_) => "the response belongs to another request".to_owned(),

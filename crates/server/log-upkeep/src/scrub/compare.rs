@@ -10,8 +10,9 @@ use types::{NodeId, Offset};
 use super::{Scrubber, Unavailable};
 
 impl Scrubber {
-    /// Has another replica verify its committed log, and checks that it has each of this log's intact batches that
-    /// compaction has not removed.
+    /// Has the replica on `node` verify its committed log, and checks that it has each of this log's intact batches
+    /// that compaction has not removed. It fails with `Absent` if that replica is down or lacks records, or if this log
+    /// cannot be read.
     pub(super) async fn compare_with(&self, node: NodeId, partition: &Partition) -> Result<(), Unavailable> {
         let end = partition.high_watermark();
         // `own.known` is the offset below which this log has gaps of a known cause, such as compaction.
@@ -23,6 +24,7 @@ impl Scrubber {
         };
         self.others(partition).verify_on(node, 0..offset, Gaps::Allowed).await?;
         loop {
+            // Retention may delete local segments during the comparison.
             offset = offset.max(partition.local_start());
             if offset >= end {
                 return Ok(());
@@ -36,7 +38,9 @@ impl Scrubber {
         }
     }
 
-    /// Reads the other replica at a gap, and checks that this log has the same gaps. Returns where the read ended.
+    /// Reads the other replica at a gap, and checks that this log has the same gaps. Returns where the read ended,
+    /// because one read may cover only the start of `range`. It fails with `Absent` if this log has a record in one of
+    /// those gaps, or cannot be read.
     async fn compare_gaps(
         &self,
         node: NodeId,
@@ -54,13 +58,17 @@ impl Scrubber {
             }
             expected = batch.next_offset();
         }
+        // The range from the last batch to the end of the read is a gap too, unless it is empty.
         missing.push(expected..report.next_offset);
 
         for mut gap in missing {
             while !gap.is_empty() {
+                // `self.read` reads the first local batches of the range with all checks, and gives `None` if that
+                // fails.
                 gap.start = match self.read(partition, gap.clone(), Gaps::Allowed).await.ok_or(Unavailable::Absent)? {
                     // This log has a record that the other one lacks.
                     Verified::Intact { records, .. } if !records.is_empty() => return Err(Unavailable::Absent),
+                    // The gap is empty here too, or has only corrupt data, which the other replica need not have.
                     Verified::Intact { next_offset, .. } | Verified::Corrupt { next_offset, .. } => next_offset,
                 };
             }
@@ -68,9 +76,9 @@ impl Scrubber {
         Ok(report.next_offset)
     }
 
-    /// Does another replica have a different batch at this offset? A hole that was copied from a corrupt base offset
-    /// ends with a batch that belongs to its start.
-    /// A replica that does not respond counts as equal.
+    /// Does another replica have a different batch at this offset, which follows a hole? A corrupt base offset moves a
+    /// batch forward and leaves a hole before it, and followers copy both. A replica that does not respond counts as
+    /// equal.
     pub(super) async fn differs_at(&self, partition: &Partition, offset: Offset) -> bool {
         let range = offset..offset + 1;
         let Some(Verified::Intact { records, .. }) = self.read(partition, range.clone(), Gaps::Rejected).await else {
@@ -78,6 +86,7 @@ impl Scrubber {
         };
         let crc = |records: &[u8]| BatchView::parse_stored(records).ok().map(|batch| batch.crc());
         for node in self.others(partition).nodes() {
+            // `true` includes the records in the response.
             let report = self.others(partition).read_on(node, range.clone(), Gaps::Rejected, true).await;
             if report.is_ok_and(|report| crc(&report.records) != crc(&records)) {
                 return true;

@@ -32,7 +32,7 @@ fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
     partitions
 }
 
-/// Queries the leader of each follower that has noticed a later start, until the question is settled.
+/// Queries the leader of each follower that has noticed a later start, until the follower has left that state.
 async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
     let mut backoff = Backoff::constant(QUERY_RETRY_INTERVAL);
     loop {
@@ -51,11 +51,12 @@ async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
     }
 }
 
-/// Returns whether the leader has responded.
-/// The query has this log's start, with the deletion that explains it, so that the leader can delete the same records.
-/// The leader's start in the response decides the follower's next state.
+/// Sends this follower's log start offset to the leader, and sets the follower's `LaterStart` state from the leader's
+/// own start in the response. Returns false if the query has failed and must be repeated.
 async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     let (leader, epoch) = partition.current_leader();
+    // The start comes with the deletion that explains it, if there is one. The leader deletes the same records if an
+    // earlier leader had deleted them, or if they have expired by its own clock.
     let own = partition.explained_log_start();
     let mut query = ReplicaQuery::default();
     query.set_log_start(own.to_field());
@@ -65,14 +66,16 @@ async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
         _ => return false,
     };
 
+    // `set_later_start` does nothing if the leader epoch has changed since the query began.
     match leader_start.map(|start| start.offset) {
-        // Apache Kafka and earlier versions accept any start.
+        // The leader is Apache Kafka or an earlier version, and does not compare log starts. So the later start stays.
         None => partition.set_later_start(epoch, Some(LaterStart::Tolerated)),
         // The leader has deleted the records too, so nothing is missing.
         Some(offset) if offset >= own.offset => partition.set_later_start(epoch, None),
         // The loss is already confirmed and logged.
         Some(_) if partition.later_start() != Some(LaterStart::Noticed) => {}
         Some(leader_start) => {
+            // The leader keeps records that this follower has lost. `verify_leaders` continues from `Confirmed`.
             tracing::error!(%partition, log_start = own.offset, leader, leader_start,
                 "this replica lacks the first records of its leader, so it is fetched again; check the disk and the clock");
             partition.set_later_start(epoch, Some(LaterStart::Confirmed));
@@ -92,6 +95,8 @@ async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
         }
         for partition in lacking {
             let (leader, epoch) = partition.current_leader();
+            // With `Gaps::Allowed`, offsets without a batch count as lost only where compaction or another known cause
+            // cannot have left them.
             let verified =
                 scrubber.others(&partition).verify_on(leader, 0..partition.high_watermark(), Gaps::Allowed).await;
             // The missing records may have expired meanwhile, so the leader is queried again.

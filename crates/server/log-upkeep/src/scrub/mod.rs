@@ -88,7 +88,7 @@ impl Scrubber {
         OtherReplicas { logs: &self.logs, brokers: &self.brokers, partition }
     }
 
-    /// The first log directory that is online holds the files for all.
+    /// The directory that holds the scan's files for the whole broker: the first one that is online.
     fn directory(&self) -> Option<Arc<LogDirectory>> {
         self.logs.directories.with_metadata().find(|directory| directory.failure().is_none()).cloned()
     }

@@ -1,5 +1,6 @@
-//! Verified reads on the other replicas of a partition, and what they show about a gap that the local log has
-//! inherited. The scan and the upload to the object store both decide by [`OtherReplicas::examine_gap`].
+//! Verified reads on the other replicas of a partition, and what they show about a gap (a range of offsets without
+//! batches) that the local log has inherited. The background scan for corruption and the upload to the object store
+//! both decide by [`OtherReplicas::examine_gap`].
 
 use std::ops::Range;
 
@@ -53,19 +54,22 @@ impl OtherReplicas<'_> {
         replicas.into_iter().filter(|node| *node != self.logs.node).collect()
     }
 
-    /// Examines a gap below `inherited`, the local log's limit.
-    /// The records below that limit come from a broker that does not record its gaps, so such a gap can be a loss or
-    /// the result of compaction.
+    /// Examines a gap below `inherited`. The local records below that offset come from a broker that does not record
+    /// its gaps, so such a gap can be a loss or the result of compaction.
     pub async fn examine_gap(self, gap: Range<Offset>, inherited: Offset) -> Finding {
         let nodes = self.nodes();
+        // A gap is no loss if another replica has recorded a cause, such as compaction, for all gaps up to its end.
+        // `known` is the offset below which that holds, capped to the inherited part of the log.
         for &node in &nodes {
             let known = self.known_gaps_on(node).await.min(inherited);
-            // The log start 0 keeps deleted records from explaining the gap, so only the other replica's limit counts.
+            // `judge` explains a gap that ends at or below `known` or the log start. With 0 as the log start, only
+            // `known` counts.
             if (GapLimits { known, inherited }).judge(gap.end, 0) == GapVerdict::Explained {
                 return Finding::Explained(known);
             }
         }
 
+        // No replica explains the gap, so their records decide. Of several doubts, the last is reported.
         let mut doubt = nodes.is_empty().then_some(Doubt::NoOtherReplica);
         for node in nodes {
             match self.has_records_on(node, gap.clone()).await {
@@ -73,6 +77,7 @@ impl OtherReplicas<'_> {
                 // It has every offset of the gap, so it can repair the loss.
                 Ok(true) if self.verify_on(node, gap.clone(), Gaps::Rejected).await.is_ok() => return Finding::Loss,
                 Ok(true) => doubt = Some(Doubt::HasRecords(node)),
+                // It has a corrupt batch in the gap, which shows that there were records.
                 Err(Unavailable::Corrupt) => return Finding::Loss,
                 Err(Unavailable::Unsupported) => doubt = Some(Doubt::Unsupported(node)),
                 Err(Unavailable::Absent) => doubt = Some(Doubt::NoResponse(node)),
@@ -86,7 +91,8 @@ impl OtherReplicas<'_> {
         while !range.is_empty() {
             // `true` includes the records in the response.
             let response = self.query(node, range.clone(), Gaps::Allowed, true).await;
-            // Its log ends before the offset, or starts after it. In that case it may still have the rest of the range.
+            // Its log ends before `range.start`, or starts after it. If it starts within the range, it has the range's
+            // last offset, so that one is tried too.
             if response.as_ref().is_ok_and(|report| report.error_code == ErrorCode::OffsetOutOfRange.code()) {
                 if range.end - range.start == 1 {
                     break;
@@ -110,9 +116,8 @@ impl OtherReplicas<'_> {
         report.and_then(|report| report.gap_limits()).map_or(0, |limits| limits.known)
     }
 
-    /// One verified read on another replica.
-    /// It may cover only the start of the range, and `next_offset` says how far it got. With `Gaps::Rejected`, any gap
-    /// fails it as corrupt.
+    /// One verified read on another replica. It may cover only the start of the range, and `next_offset` says how far
+    /// it got. With `Gaps::Rejected`, any gap fails it as corrupt.
     pub(super) async fn read_on(
         self,
         node: NodeId,

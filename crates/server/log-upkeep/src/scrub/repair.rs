@@ -5,6 +5,10 @@
 //! 2. If that is not possible, the replica is fetched again (`moves/report.rs`), but only after another member of the
 //!    ISR has verified its whole log, and no possible source lacks a record that this replica has.
 //! 3. Otherwise the log stays as it is, and the repair is retried.
+//!
+//! A *gap* is a range of offsets without a batch, and a *hole* is a gap where records were lost. A log's gap limits are
+//! the offsets below which it may have gaps: `known` for a cause such as compaction, and `inherited` for the records of
+//! a broker that did not record its gaps.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +25,7 @@ use super::{Scrubber, Unavailable, scan};
 const MAX_PATCH_BYTES: usize = 32 * 1024 * 1024;
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
-/// After a failure the task pauses this many times as long as it has worked, up to `MAX_REST`.
+/// Once the backoff is at its maximum, the task pauses this many times as long as it has worked, up to `MAX_REST`.
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(600);
 
@@ -65,7 +69,7 @@ async fn recheck_known(scrubber: &Scrubber) {
     }
 }
 
-/// Checks the gaps without a known cause that fetches have just passed.
+/// Checks the inherited gaps that fetches have just passed. Only a comparison with other replicas shows a loss there.
 async fn check_inherited_gaps(scrubber: &Scrubber) {
     for partition in scrubber.logs.partitions.all() {
         if let Some(offset) = partition.take_inherited_gap()
@@ -77,8 +81,7 @@ async fn check_inherited_gaps(scrubber: &Scrubber) {
     }
 }
 
-/// The corrupt replicas.
-/// The first corrupt segment of each is also saved, so that a restart checks it again.
+/// Returns the corrupt replicas, and saves the first corrupt segment of each, so that a restart checks it again.
 async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
     let mut corrupt = scrubber.logs.partitions.all();
     corrupt.retain(|partition| partition.is_damaged());
@@ -127,26 +130,32 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
 
     let Some(gaps) = unrepaired else { return };
     let is_replaceable = can_be_replaced(scrubber, partition, gaps).await;
+    // This allows or forbids step 2 above. `moves/report.rs` carries it out.
     partition.set_replaceable(is_replaceable);
 }
 
-/// Returns whether the segment was repaired, or `None` if the local log cannot be changed now.
+/// Replaces the corrupt ranges of the segment with these offsets, and rewrites it. With `Gaps::Rejected` every gap
+/// counts as corrupt, and with `Gaps::Allowed` only one beyond the gap limits. Returns whether the segment was
+/// repaired, or `None` if the local log cannot be read or changed now. `with_log` gives `None` for any storage error.
 async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset>, gaps: Gaps) -> Option<bool> {
+    // For the first offset of each corrupt range, the batches that replace it.
     let mut patches = Patches::new();
     let mut offset = segment.start;
     let mut max_bytes = MAX_PATCH_BYTES;
     while offset < segment.end {
+        // Each read covers the offsets from `offset` to `next_offset`, which are all intact or all corrupt.
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
             Verified::Intact { next_offset, .. } => next_offset,
             Verified::Corrupt { next_offset, .. } => {
-                // A hole at the segment's end may be followed by a wrong batch in the next segment, which no patch here
-                // can fix.
+                // A corrupt base offset moves a batch forward and leaves a hole before it. If another replica has a
+                // different batch at the start of the next segment, that may be the cause, and no patch here fixes it.
                 if gaps == Gaps::Rejected
                     && next_offset == segment.end
                     && scrubber.differs_at(partition, next_offset).await
                 {
                     return Some(false);
                 }
+                // The records before the local log start offset are deleted, and need no repair.
                 let range = offset.max(partition.local_start())..next_offset;
                 let mut records = fetch(scrubber, partition, range, gaps, max_bytes).await;
                 // No replica has the range. If only header fields outside the CRC are corrupt, the local batch can be
@@ -169,8 +178,8 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
     }
     match scrubber.with_log(partition, move |log| Ok(log.repair(segment.start, &patches, gaps))).await? {
         Ok(removal) => {
-            // Without a removal, the log was busy or has changed. The old files are deleted once their readers have
-            // finished.
+            // `None` means that the log was busy or has changed, and nothing was repaired. Otherwise the old files are
+            // deleted once their readers have finished.
             scrubber.logs.directories.later(removal?);
             Some(true)
         }
@@ -203,7 +212,8 @@ async fn fetch(
             {
                 records.extend_from_slice(&response.records);
                 range.start = response.next_offset;
-                // A replica with the same hole has a wrong batch at its end, so this one is queried first from now on.
+                // Another replica may share the hole and have a wrong batch at its end. So the one that has supplied
+                // this part is queried first for the next.
                 nodes.swap(0, index);
                 continue 'range;
             }
@@ -223,14 +233,16 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
         return true;
     }
     let others: Vec<_> = registration.isr.iter().copied().filter(|node| *node != own).collect();
-    // The ISR must be large enough without this replica.
+    // The ISR must be large enough without this replica. If the log has a hole, one other member is enough.
     if others.len() < partition.others_needed() {
         return false;
     }
 
     let mut has_intact_copy = false;
     for node in others {
-        // The new copy comes from the leader, and any member of the ISR can succeed this one as the leader.
+        // The new copy comes from the leader or, if this broker leads, from any member of the ISR that succeeds it.
+        // Such a source is always checked. Another member is checked only to find one intact copy, and never for a
+        // hole.
         let is_source = [own, node].contains(&registration.leader);
         if !is_source && (has_intact_copy || gaps == Gaps::Rejected) {
             continue;
@@ -238,7 +250,7 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
         match check_source(scrubber, partition, node).await {
             // A planted canary is a deliberate bug that only tests turn on.
             _ if canary::planted("repair-trusts-the-isr") => return true,
-            // A broker that cannot verify its log is trusted. The corrupt log is kept as a stray in any case.
+            // A broker that cannot verify its log is trusted. The corrupt log is set aside in any case, not deleted.
             Ok(()) | Err(Unavailable::Unsupported) => has_intact_copy = true,
             Err(Unavailable::Absent) if is_source => return false,
             // A corrupt leader sends nothing beyond the corruption until it is repaired itself.

@@ -47,6 +47,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
 
 /// Scans from the saved position to the end. Returns the time that the rate limit allots to that.
 async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
+    // The saved position is a partition and an offset in it. There is none after a complete pass.
     let position = scrubber.load(ScanFile::Position).await.pop_first();
     let mut partitions = scrubber.logs.partitions.all();
     partitions.retain(|partition| partition.local_start() < partition.log_end());
@@ -66,6 +67,8 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
             _ => 0,
         };
 
+        // The limits are explained at `check`. Like any work through `with_log`, this gives `None` if the disk fails or
+        // the broker is stopping.
         let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
         // Only a segment with transaction markers has its transaction index checked, once it has been read to its end.
         let mut has_markers = false;
@@ -94,11 +97,14 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
     duration
 }
 
-/// Checks the start of a range. Returns the next offset and what was read, or `None` if nothing is left to read.
-/// `gaps.known` rises over the inherited gaps that need no further comparison in this pass.
-/// Below `gaps.known`, gaps have a known cause such as compaction. From there to `gaps.inherited`, the records come
-/// from a broker that did not record its gaps, so only the other replicas can show whether one is a loss. Corruption
-/// and losses are marked for the repair.
+/// Checks the batches at the start of a range, up to `READ_BYTES`, and marks corruption and lost records for the
+/// repair. Returns the next offset and what was read, which is nothing if the check has found a problem or stopped at a
+/// gap. `None` if nothing is left or the log cannot be read.
+///
+/// A *gap* is a run of offsets without a batch. Below `gaps.known`, gaps have a known cause such as compaction. From
+/// there to `gaps.inherited`, the records come from a broker that did not record its gaps, so only the other replicas
+/// can show whether one is a loss. `gaps.known` rises over the inherited gaps that need no further comparison in this
+/// pass.
 pub(super) async fn check(
     scrubber: &Scrubber,
     partition: &Partition,
@@ -107,7 +113,7 @@ pub(super) async fn check(
 ) -> Option<(Offset, Read)> {
     let mut range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
     let is_inherited = (gaps.known..gaps.inherited).contains(&range.start);
-    // The read ends where the rule changes.
+    // The read must not run past `gaps.known`, where the rule for gaps below can change.
     if range.start < gaps.known {
         range.end = range.end.min(gaps.known);
     }
@@ -121,33 +127,39 @@ pub(super) async fn check(
         return Some((next_offset, Read { bytes, has_markers }));
     };
 
+    // This is `None` if the log no longer has the offset.
     let segment = partition.log().segment_range(range.start)?;
     // If the batches pass when gaps are allowed, the finding is a gap and no corrupt batch.
     if check(range.start..next_offset, Gaps::Allowed).await?.corruption.is_some() {
+        // This starts the segment's repair. `Gaps::Allowed` says that its gaps do not count as lost records.
         partition.note_corruption(segment.start, Gaps::Allowed, &reason);
         return Some((next_offset, Read::default()));
     }
 
-    // The policy can change and compaction can run during a pass.
+    // The limit is read again, because `cleanup.policy` can change and compaction can run during a pass.
     gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
     let rest = range.start..segment.end;
+    // This is the gap at the start of the range, if there is one.
     let gap = scrubber.with_log(partition, move |log| log.gap_at(rest)).await?.filter(|gap| !gap.is_empty());
+    // Only a gap that neither the current limits nor the log start offset explain needs the other replicas.
     let Some(gap) = gap.filter(|gap| gaps.judge(gap.end, partition.log_start()) == GapVerdict::Unconfirmed) else {
         return Some((next_offset, Read::default()));
     };
 
     match scrubber.others(partition).examine_gap(gap, gaps.inherited).await {
+        // Another replica has the offsets of the gap, or a corrupt batch there. So the repair treats gaps as losses.
         Finding::Loss => {
             partition.note_corruption(segment.start, Gaps::Rejected, &reason);
             return Some((segment.end, Read::default()));
         }
         Finding::Explained(known) => {
-            // The limit is stored, so that later passes skip the comparison. Limits only rise, so 0 leaves `inherited`
-            // as it is.
+            // Another replica has gaps of a known cause up to `known`. The limit is stored, so that later passes skip
+            // the comparison. Limits only rise, so 0 leaves `inherited` as it is.
             scrubber.with_log(partition, move |log| log.allow_gaps(GapLimits { known, inherited: 0 })).await;
             gaps.known = known;
         }
-        // A log that was once compacted can have millions of gaps, so a pass examines one in each segment.
+        // No other replica has a record in the gap, or nothing could be shown. A log that was once compacted can have
+        // millions of gaps, so a pass examines one in each segment.
         Finding::Confirmed | Finding::Unconfirmed(_) => {
             gaps.known = segment.end.min(partition.high_watermark()).max(next_offset);
         }

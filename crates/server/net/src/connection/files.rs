@@ -12,7 +12,7 @@ use crate::Service;
 
 /// A response counts as unread if the client has read nothing for this long. It is also the interval between checks.
 pub(super) const READ_TIME: Duration = Duration::from_secs(1);
-/// So does one that has taken this long. It is the default `request.timeout.ms` of clients.
+/// A response also counts as unread after this long in total. It is the default `request.timeout.ms` of clients.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
 
 /// Responses with file slices that the socket has not accepted at once.
@@ -37,7 +37,8 @@ impl UnsentFiles {
 
 impl<S: Service> Connection<'_, S> {
     /// Starts tracking the responses whose files are still open, and withdraws the report once they are sent.
-    /// Call it after each send.
+    /// Call it after each send. The outbox is the queue of unsent responses, and `registration` is this connection's
+    /// entry in the node's list of connections.
     #[inline]
     pub(super) fn track_unsent_files(&mut self) {
         let total_sent = self.outbox.total_sent();
@@ -48,17 +49,18 @@ impl<S: Service> Connection<'_, S> {
             self.registration.set_unsent_files(Vec::new());
         }
 
+        // Responses that are queued later are tracked only once these are sent.
         if self.unsent_files.is_none() && self.outbox.has_files() {
             let since = Instant::now();
             let end = total_sent + self.outbox.bytes() as u64;
             self.unsent_files = Some(UnsentFiles { end, since, last_read: (total_sent, since), is_reported: false });
+            // This makes the connection's timer expire by then, so that `report_unsent_files` runs.
             self.timeouts.schedule_check_by(since + READ_TIME);
         }
     }
 
     /// Reports the open files to the node while the responses are unread, and withdraws the report when the client
-    /// reads.
-    /// Call it when the connection's timer expires.
+    /// reads. Call it when the connection's timer expires.
     pub(super) fn report_unsent_files(&mut self, now: Instant) {
         let Some(unsent) = &mut self.unsent_files else { return };
         // A wait for the broker's own disk is not the client's fault.

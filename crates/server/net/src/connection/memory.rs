@@ -18,17 +18,23 @@ impl<S: Service> Connection<'_, S> {
     /// Returns true if another request may start. This is the connection's only backpressure: while it returns false,
     /// the socket is not read.
     pub(super) fn can_start_request(&self) -> bool {
+        // `lacks_response_memory` means that the response budget could not cover the unsent responses. The service can
+        // also hold back later requests behind one that is in flight, such as a Produce request that it expects to
+        // throttle.
         if self.lacks_response_memory || self.service.blocks_later_requests(&self.session) {
             return false;
         }
 
-        // Even during throttling, a frame that holds a request permit is read to its end, because other connections
-        // need that memory.
+        // A client over its quota is throttled while the timer `throttle` runs, and while the response that will start
+        // it waits behind earlier ones. An incomplete frame that holds a permit of the request budget is still read to
+        // its end, because other connections need that memory.
         let is_throttled = self.throttle.is_some() || self.in_flight.has_throttled_response();
         if is_throttled && !self.frames.holds_budget() {
             return false;
         }
 
+        // The outbox has the responses that are being sent. Completed ones stay in `in_flight` until all earlier ones
+        // are complete.
         let unsent_bytes = self.outbox.bytes() + self.in_flight.completed_bytes();
         // An unauthenticated client, and every client while the response budget is full, gets one request at a time.
         if self.is_authenticated() && !self.bounds.response_budget.is_full() {

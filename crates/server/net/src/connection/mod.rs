@@ -131,9 +131,8 @@ impl<'h, S: Service> Connection<'h, S> {
         }
     }
 
-    /// Serves the connection until it ends.
-    ///
-    /// After `stop`, it reads no more requests. After `abort`, it does not wait for those in flight either.
+    /// Serves the connection until it ends, and returns the reason. After `stop`, it reads no more requests. After
+    /// `abort`, it does not wait for those in flight either.
     pub(crate) async fn serve(mut self, stop: CancellationToken, abort: CancellationToken) -> End {
         let stopping = pin!(stop.cancelled());
         let aborting = pin!(abort.cancelled());
@@ -148,6 +147,7 @@ impl<'h, S: Service> Connection<'h, S> {
             }
             if self.ending.is_none() && stopping.is_ready(context) {
                 self.ending = Some(End::Stopping);
+                // This lets the service complete the requests that it has parked until the next one arrives.
                 self.service.stopping(&self.session);
             }
             match self.poll_serve(context) {
@@ -157,7 +157,8 @@ impl<'h, S: Service> Connection<'h, S> {
         };
 
         // The chain wraps this task's waker, so that the few connections that one request wakes run in a row on one
-        // worker. The first `poll_fn` only obtains that waker.
+        // worker. That costs less than waking other threads. `rest_of_chain` has those that wait behind this one. The
+        // first `poll_fn` only obtains the waker.
         let chain = poll_fn(|context| Poll::Ready(WakeChain::new(context.waker().clone()))).await;
         let end = poll_fn(|_| chain.poll(&mut poll)).await;
         // Other connections must not wait for this one while it closes.
@@ -168,16 +169,17 @@ impl<'h, S: Service> Connection<'h, S> {
             tokio::select! {
                 biased;
                 () = self.stream.close() => {}
-                // Other connections may be waiting for this one's memory.
+                // An abort does not wait for the close, because others may need this connection's memory.
                 () = abort.cancelled() => {}
             }
         } else if self.ending.is_none() {
-            // If the connection was already ending, the service has been told, or the node has ended it itself.
+            // After an I/O error, `closed` reports the lost peer to the service. A connection that was already ending
+            // has either reported that, or is being closed by this node.
             self.service.closed(&self.session);
         }
 
-        // Every complete frame was started before the end of the stream was read, so any remaining bytes are an
-        // incomplete frame.
+        // `End::Peer` means that the client has closed the connection. Every complete frame was started before that was
+        // read, so any remaining bytes are an incomplete frame.
         if matches!(end, End::Peer) && self.frames.is_partial() { End::Truncated } else { end }
     }
 

@@ -18,6 +18,7 @@ const MAX_UNREPORTED_BYTES: isize = 1024 * 1024;
 impl<S: Service> Connection<'_, S> {
     /// Returns true if the connection may read and start more requests now. Otherwise the task is woken when it may.
     pub(super) fn may_receive(&mut self, time_slice: &TimeSlice, context: &mut Context<'_>) -> bool {
+        // `ending` is set once the connection reads no more requests, and will close after its responses are sent.
         if self.ending.is_some() || !self.can_start_request() {
             // This connection could not use the memory now, and would block the connections that are queued behind it.
             self.memory_request = None;
@@ -39,6 +40,7 @@ impl<S: Service> Connection<'_, S> {
         time_slice: &mut TimeSlice,
         context: &mut Context<'_>,
     ) -> Result<Poll<()>, End> {
+        // What the call allocates, such as the decoded requests, counts as the memory of the new requests.
         let received = self.charging_new_requests(|connection| connection.poll_receive(time_slice, context));
 
         match received {
@@ -72,7 +74,7 @@ impl<S: Service> Connection<'_, S> {
             self.frames.grant(permit);
         }
 
-        // Frames that were read while the pipeline was full come first.
+        // Frames that were read while the pipeline was full come first. `is_partial` is true for any buffered bytes.
         if self.frames.is_partial() && self.start_requests(context)? > 0 {
             self.frames.release_if_empty();
             // The next frame's timeout starts now: so far it has waited for the broker, not for the client.
@@ -116,7 +118,8 @@ impl<S: Service> Connection<'_, S> {
     /// Starts the requests whose frames are complete, within the connection's limits, and returns their number.
     fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
         let first_new = self.in_flight.len();
-        // The meter measures what this thread allocates, minus what it frees.
+        // The meter measures what this thread allocates, minus what it frees. The caller reports the requests' memory
+        // to the node only after this returns, so the loop limits how much of it is unaccounted for.
         let meter = Meter::start();
         let mut started = 0;
         let mut invalid_frame = None;
@@ -126,16 +129,19 @@ impl<S: Service> Connection<'_, S> {
             self.update_limits();
             match self.frames.next_frame() {
                 Ok(NextFrame::Frame(frame)) => {
-                    // The request may block on the disk, so the connections that wait to run after this one on its
-                    // worker are released to another.
+                    // Connections that one request has woken run one after the other on the same tokio worker. This
+                    // request may block on the disk, so those that wait behind this one move to another worker.
                     self.rest_of_chain.release();
                     started += 1;
                     self.start_request(frame, context);
+                    // The request has ended the connection, so the later frames are not started.
                     if self.ending.is_some() {
                         break;
                     }
                 }
                 Ok(NextFrame::NeedsMemory(bytes)) => {
+                    // The rest of the frame is read only when the memory budget has granted its bytes. `poll_receive`
+                    // polls this future.
                     let budget = self.frames.budget().clone();
                     self.memory_request = Some(Box::pin(async move { budget.acquire(bytes).await }));
                     break;
@@ -149,7 +155,7 @@ impl<S: Service> Connection<'_, S> {
         }
 
         // Produce requests have only queued their batches so far. They are written together, even if an invalid frame
-        // follows, and a second poll collects the results.
+        // follows. `poll_new` then polls the requests from `first_new` on a second time, to collect the results.
         if started > 0 {
             self.service.flush_appends(&self.session);
             self.in_flight.poll_new(first_new, context);
@@ -167,6 +173,7 @@ impl<S: Service> Connection<'_, S> {
         let mut reply = self.service.call(&self.session, frame);
 
         match reply.as_mut().poll(context) {
+            // Responses are sent in request order, so a finished one waits in `in_flight` behind the earlier requests.
             Poll::Ready(response) if self.in_flight.is_empty() => self.queue_response(api_key, response),
             Poll::Ready(response) => self.in_flight.push_completed(api_key, response),
             Poll::Pending => self.in_flight.push_running(api_key, reply),

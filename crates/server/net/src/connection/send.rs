@@ -10,11 +10,14 @@ use crate::end::End;
 use crate::pipeline::Pipeline;
 use crate::{Answer, Segments, Service};
 
-/// Sending more than this takes longer than waking another worker for the rest of the wake chain.
+/// The wake chain has the connections that wait to run after this one on its worker. Sending more than this takes
+/// longer than waking another worker for them.
 const MAX_CHAINED_BYTES: usize = 256 * 1024;
 
 impl<S: Service> Connection<'_, S> {
-    /// Sends the responses that are next in order, until the socket is full. `Ready` means that all of them were sent.
+    /// Moves the completed responses that are next in order to the outbox, the queue of bytes for the socket, and sends
+    /// until the socket is full. `Ready` means that all of them were sent. An error is the reason to end the
+    /// connection.
     pub(super) fn send_responses(&mut self, context: &mut Context<'_>) -> Result<Poll<()>, End> {
         while let Some((api_key, response)) = self.in_flight.pop_completed() {
             self.queue_response(api_key, response);
@@ -26,11 +29,13 @@ impl<S: Service> Connection<'_, S> {
             return Ok(self.stream.poll_flush(context)?);
         }
 
-        // Other connections may wait to run after this one on its worker. A long send releases them to another worker.
+        // Other connections may wait to run after this one on its worker thread. Before a long send, another worker is
+        // woken to run them.
         if queued_bytes > MAX_CHAINED_BYTES {
             self.rest_of_chain.release();
         }
 
+        // A send can fail after it has written some bytes, so its error is returned only after those are counted.
         let sent = self.outbox.poll_send(&mut self.stream, context);
         let unsent_bytes = self.outbox.bytes();
         if unsent_bytes < queued_bytes {
@@ -40,6 +45,8 @@ impl<S: Service> Connection<'_, S> {
         }
         // This reports the responses that had to wait for the socket, for the metric of the send time.
         self.unsent.sent(unsent_bytes, Instant::now, |api_key, delay| self.service.sent_late(api_key, delay));
+        // An unsent fetch response keeps its segment files open, even deleted ones. The node tracks this, so that it
+        // can close the connection when it needs the disk space.
         self.track_unsent_files();
         Ok(sent?)
     }
@@ -49,6 +56,8 @@ impl<S: Service> Connection<'_, S> {
         match response {
             Answer::Send(segments) => self.queue_segments(api_key, segments),
             Answer::Nothing => {}
+            // `Last` and `Close` both end the connection after the earlier responses, with and without a final
+            // response.
             Answer::Last(segments) => {
                 self.queue_segments(api_key, segments);
                 self.reject_later_requests();

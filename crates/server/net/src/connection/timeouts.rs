@@ -139,7 +139,8 @@ impl<S: Service> Connection<'_, S> {
         Ok(())
     }
 
-    /// Runs when the timer has expired, and sets it again.
+    /// Runs when the timer has expired. Fails with the reason to close the connection if a timeout has expired too, and
+    /// otherwise sets the timer again.
     #[cold]
     fn check_deadlines(&mut self) -> Result<(), End> {
         let now = Instant::now();
@@ -148,8 +149,9 @@ impl<S: Service> Connection<'_, S> {
         }
         // The client may have read responses since the last check.
         self.timeouts.record_sent(self.outbox.total_sent(), now);
+        // Responses can keep segment files open. This reports those files to the node while the client does not read.
         self.report_unsent_files(now);
-        // The client may have authenticated with its last request.
+        // The client may have authenticated with its last request. This then clears the authentication deadline.
         self.update_limits();
 
         if let Some(end) = self.expired_timeout(now) {
@@ -163,6 +165,7 @@ impl<S: Service> Connection<'_, S> {
     /// Stops reading. The client still gets the responses to the requests in flight.
     /// The connection then ends with the reason `end`.
     pub(super) fn linger(&mut self, end: End, context: &mut Context<'_>) -> Result<(), End> {
+        // `closed` reports that the peer has closed its side. After an invalid frame, the peer is still connected.
         if matches!(end, End::Peer) {
             self.service.closed(&self.session);
         }
@@ -190,7 +193,7 @@ impl<S: Service> Connection<'_, S> {
     }
 
     /// Returns true if the broker has stopped reading. That time does not count towards the frame's timeout, unless the
-    /// client caused the stop by not reading its responses while its frame holds a permit.
+    /// client caused the stop by not reading its responses while its frame holds a part of the memory budget.
     fn frame_waits_for_broker(&self) -> bool {
         let is_client_at_fault = self.outbox.bytes() > 0 && self.frames.holds_budget();
         self.memory_request.is_some() || (!self.can_start_request() && !is_client_at_fault)
@@ -228,7 +231,8 @@ impl<S: Service> Connection<'_, S> {
             now + MAX_CHECK_INTERVAL
         };
 
-        // `unsent_files` is set while unread responses keep files open (`files.rs`).
+        // `unsent_files` is set while unread responses keep files open (`files.rs`). Those are checked every
+        // `READ_TIME`.
         let next_report = self.unsent_files.as_ref().map(|_| now + READ_TIME);
         self.timeouts.authentication_deadline.into_iter().chain(next_report).fold(next, Instant::min)
     }

@@ -16,13 +16,17 @@ impl OpenConnections {
         files.collect::<BTreeMap<_, _>>().values().sum()
     }
 
-    /// Closes the connections that keep such files open, and returns their number. It may wait for the disk.
+    /// Closes the connections that keep such files open, so that the file system can free their space, and returns the
+    /// number of connections. It may wait for the disk.
     pub fn close_readers_of_deleted_files(&self, directory: &Path) -> usize {
         let mut closed = 0;
-        // A connection appears once for each of its files. Its cancelled token keeps it from being counted again.
+        // Cancelling `abort` makes a connection's task close it. A connection appears once for each of its files, and
+        // is counted only the first time.
         for (id, _) in self.deleted_files(directory) {
             let entry = self.0.entries.lock().get(&id).cloned();
             if let Some(entry) = entry.filter(|entry| !entry.abort.is_cancelled()) {
+                // The cause only determines the logged reason. The connection stays in `entries` until its task has
+                // closed it.
                 entry.eviction_cause.get_or_init(|| EvictionCause::DiskSpace);
                 entry.abort.cancel();
                 closed += 1;

@@ -17,7 +17,7 @@ use types::{Offset, Uuid};
 use super::objects::download;
 use super::{Remote, RemoteError};
 
-/// An eviction scans the entries, so each counts for at least this fraction of the capacity.
+/// An eviction scans the entries, so their number is limited: each counts for at least the capacity divided by this.
 const MAX_ENTRIES: usize = 4_096;
 /// A failed download is not repeated for this long.
 const FAILURE_LIFETIME: Duration = Duration::from_millis(250);
@@ -154,7 +154,8 @@ impl Cache {
 }
 
 impl Remote {
-    /// Returns a value, or [`RemoteError::NotCached`] if it needs a download and the caller cannot wait.
+    /// Returns a value. With `waits`, it starts the download if needed, and waits for it. Otherwise it starts none, and
+    /// fails with [`RemoteError::NotCached`] if the value is not there yet.
     pub(super) async fn load(self: &Arc<Self>, wanted: Wanted, waits: bool) -> Result<Value, RemoteError> {
         let is_read_ahead = false;
         let mut slot = Cache::find(&mut self.cache.entries.lock(), wanted.key(), is_read_ahead);
@@ -173,7 +174,8 @@ impl Remote {
         }
     }
 
-    /// Starts a download unless it has begun. `None` if the cache has no space for it now.
+    /// Starts a download unless it has begun, and returns the slot that gets its result. `None` if the cache has no
+    /// space for it now. `is_read_ahead` means that no reader needs the value yet, which limits what it may evict.
     pub(super) fn request(self: &Arc<Self>, wanted: &Wanted, is_read_ahead: bool) -> Option<Slot> {
         let mut entries = self.cache.entries.lock();
         let key = wanted.key();
@@ -195,7 +197,9 @@ impl Remote {
         self.tasks.spawn(async move {
             // `download` repeats an attempt whose content is corrupt.
             let result = download(|| remote.download_once(&wanted)).await;
+            // The entry is still there, because a running download is never evicted.
             if let Some(entry) = remote.cache.entries.lock().get_mut(&key) {
+                // The real size replaces the estimate. If it is larger, the next `make_space` evicts the excess.
                 let bytes = match &result {
                     Ok(Value::Layout(layout)) => layout.index.bytes(),
                     Ok(Value::Chunk(bytes)) => bytes.len(),
@@ -234,6 +238,7 @@ impl Remote {
             Wanted::Chunk(layout, chunk) => {
                 let shared = layout.clone();
                 let chunk = *chunk;
+                // `stored` is the chunk's byte range in the object.
                 let stored = self.store.get_range(&layout.name, layout.chunks.stored(chunk)).await?;
                 let bytes = self.blocking(move || Ok(shared.chunks.decode(chunk, stored))).await?;
                 bytes.map(Value::Chunk).map_err(|error| RemoteError::corrupt(&layout.name, error))

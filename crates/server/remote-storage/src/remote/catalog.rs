@@ -22,7 +22,7 @@ const READ_BACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The segments whose records share a batch.
 const MAX_SEGMENTS_IN_BATCH: usize = 256;
 
-/// A snapshot is written after this many records, and four more for each segment in it.
+/// A snapshot is due after this many records, plus four for each segment that the snapshot would list.
 fn min_snapshot_records() -> Offset {
     // A simulation uses a low number, so that short runs reach it.
     if tasks::is_simulated() { 8 } else { 4_096 }
@@ -49,7 +49,9 @@ struct Shard {
     catalog: Catalog,
     next_offset: Offset,
     last_epoch: Option<LeaderEpoch>,
+    /// The partition has been read up to its high watermark.
     is_loaded: bool,
+    /// The value of `next_offset` at the last snapshot.
     snapshot_offset: Offset,
 }
 
@@ -61,7 +63,7 @@ impl Topic {
 }
 
 impl SharedCatalog {
-    /// Looks at a partition's segments. `None` if it has none.
+    /// Calls `read` with a partition's segments, and returns its result. `None` if the partition has none.
     /// It fails with `Loading` until the partition's shard has been read to its end.
     pub fn with<T>(
         &self,
@@ -98,8 +100,8 @@ impl SharedCatalog {
         !topic.shards.is_empty() && topic.shards.iter().all(|shard| shard.is_loaded)
     }
 
-    /// Starts again from the snapshots if the topic is another one. The first fetch checks that they fit its log.
-    /// `id` and `partitions` describe the current `__remote_log_metadata`. `read_snapshot` returns a shard's snapshot.
+    /// Rebuilds the shards from their snapshots, unless `id` and `partitions` describe the `__remote_log_metadata` that
+    /// is already loaded. `read_snapshot` returns a shard's snapshot. The first fetch checks that it fits the log.
     pub(super) fn follow(&self, id: Uuid, partitions: usize, read_snapshot: impl Fn(i32) -> Option<Vec<u8>>) {
         let is_known = |topic: &Topic| (topic.id, topic.shards.len()) == (id, partitions);
         if is_known(&self.topic.lock()) {
@@ -160,7 +162,8 @@ impl SharedCatalog {
         }
     }
 
-    /// Applies fetched batches. Returns the partitions whose segments have changed.
+    /// Applies the batches that were fetched from the partition `number` of `__remote_log_metadata`. Returns the
+    /// partitions whose segments have changed. After an error, the records before it stay applied.
     pub(super) fn apply(
         &self,
         number: i32,
@@ -185,6 +188,7 @@ impl SharedCatalog {
             for record in Records::new(&batches.slice_ref(batch.bytes()))?.filter(|_| !batch.is_control()) {
                 let record = record?;
                 match record.value.map(internal_records::remote_log::decode) {
+                    // Each changed partition keeps `version` as the number of its last change.
                     Some(Ok(record)) => changed.extend(shard.catalog.apply(&record, version)),
                     Some(Err(error)) => {
                         tracing::warn!(number, offset = record.offset, %error, "skipping an invalid record of {CATALOG_TOPIC}")
@@ -200,7 +204,7 @@ impl SharedCatalog {
         Ok(changed)
     }
 
-    /// Waits until a partition's segments are loaded. Returns the topic id and the number that have its records.
+    /// Waits until a partition's segments are loaded. Returns the catalog topic's id, and the number of their shard.
     pub async fn loaded(&self, key: PartitionKey) -> Result<(Uuid, i32), RemoteError> {
         self.wait_for(|| self.with(key, |_| ()).is_ok()).await?;
         let topic = self.topic.lock();
@@ -218,6 +222,7 @@ impl Remote {
     /// Fails if the catalog has no memory for another segment.
     pub(crate) fn check_catalog_limit(&self) -> Result<(), RemoteError> {
         let limit = self.logs.settings.get_long("vltava.store.max.segments") as usize;
+        // The segments of shards that are still loading are not counted.
         let mut count = 0;
         self.catalog.each(|_, partition| count += partition.all().len());
         if count < limit { Ok(()) } else { Err(RemoteError::TooManySegments(limit)) }

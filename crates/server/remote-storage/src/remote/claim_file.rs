@@ -36,7 +36,7 @@ impl ClaimFile {
         self.content.lock().clone()
     }
 
-    /// Waits for an fsync.
+    /// Replaces the stored claim, and waits for its fsync.
     pub(super) fn write(&self, claim: StoreClaim) -> io::Result<()> {
         self.disk.write_durably(&self.path, claim.encode().as_bytes())?;
         *self.content.lock() = Some(claim);

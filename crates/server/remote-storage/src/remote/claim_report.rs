@@ -1,4 +1,4 @@
-//! What a leader writes into its partition's directory after `vltava store claim`.
+//! What a leader writes into its partition's directory in the object store after `vltava store claim`.
 //!
 //! That command makes the cluster the owner of an object store. The incarnation is a number that rises with each claim
 //! or restore of the store.
@@ -9,14 +9,13 @@ use bytes::Bytes;
 use tiering::PartitionId;
 use types::Offset;
 
-/// The name of the marker.
-/// An empty object. The partition's segments were compared with the store.
+/// The name of the marker, an empty object which shows that the partition's segments were compared with the store.
 pub(crate) fn marker(id: &PartitionId, incarnation: u64) -> String {
     format!("{}/checked-{incarnation}", id.directory())
 }
 
-/// The name of the report of lost records.
-/// It precedes the marker if records were given up. Each line has the start and the end of a range of offsets.
+/// The name of the report of lost records. The leader writes it before the marker, and only if records were given up.
+/// Each line has the start and the end of a range of offsets.
 pub(crate) fn name(id: &PartitionId, incarnation: u64) -> String {
     format!("{}/lost-{incarnation}", id.directory())
 }

@@ -26,8 +26,9 @@ const MAX_UNCHECKED_BATCH_BYTES: usize = 128 * 1024 * 1024;
 /// How a reader uses the cache.
 #[derive(Clone, Copy, Debug)]
 pub struct Access {
-    /// Otherwise a missing chunk gives [`RemoteError::NotCached`].
+    /// The reader waits for downloads. Otherwise a missing chunk gives [`RemoteError::NotCached`].
     pub waits: bool,
+    /// A read that returns batches also starts the downloads of the following chunks.
     pub(crate) reads_ahead: bool,
 }
 
@@ -88,7 +89,7 @@ impl<'c> Cursor<'c> {
             (Err(RemoteError::Corrupt { .. }), Some(open)) if !open.layout.chunks.has_checksums() => {
                 self.remote.cache.forget(open.layout.id)
             }
-            // The result only shows whether the cache had space.
+            // The result of `read_ahead` is ignored, because it only shows whether the cache had space.
             _ if self.access.reads_ahead && !batches.is_empty() => _ = self.read_ahead(),
             _ => {}
         }
@@ -102,7 +103,8 @@ impl<'c> Cursor<'c> {
             let offset = self.offsets.start;
             // Once there is a batch to return, a missing chunk ends the read instead of delaying it.
             let waits = self.access.waits && batches.is_empty();
-            // The piece with the next offset is opened at the last index entry before that offset.
+            // The piece with the next offset is opened at the last index entry before that offset. If no piece has the
+            // offset, a segment is missing, which is an error.
             let Some(open) = &mut self.open else {
                 let piece = self.chain.within(offset..offset + 1).first().ok_or(RemoteError::Gap(offset))?;
                 let layout = remote.layout(&self.partition, piece, waits).await?;
@@ -132,6 +134,7 @@ impl<'c> Cursor<'c> {
                     break;
                 }
                 let bytes = open.bytes(remote, open.position, header.size(), waits).await?;
+                // The buffer is allocated once, for no more than the rest of the segment.
                 if batches.is_empty() {
                     batches.reserve_exact(max_bytes.min((open.piece.segment.size - open.position) as usize));
                 }
@@ -160,10 +163,12 @@ impl<'c> Cursor<'c> {
     /// Requests the next chunks, also across segments, until the cache has no space for them.
     /// `None` means that it ran out of space.
     fn read_ahead(&self) -> Option<()> {
-        // The additional chunk is the one at the current position.
+        // A read-ahead may fill only part of the cache, and evicts no other read-ahead that still awaits its reader.
         let is_read_ahead = true;
+        // The additional chunk is the one at the current position.
         let mut left = self.read_ahead_chunks() as u32 + 1;
         for piece in self.chain.within(self.offsets.clone()) {
+            // `request` starts a download unless it has begun. The slot has the result once that has finished.
             let slot =
                 self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), is_read_ahead)?;
             if left == 0 {
@@ -317,6 +322,7 @@ impl Remote {
         end: Offset,
     ) -> Result<AbortedList, RemoteError> {
         let waits = true;
+        // The list takes the transactions that overlap its range, so this one takes all.
         let mut list = AbortedList::new(0..Offset::MAX);
         self.layout(partition, piece, waits).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
         Ok(list)
@@ -338,7 +344,8 @@ impl Remote {
         // there.
         let covered = chain.covered_from(start);
         let local_start = partition.local_start();
-        // The local cleaner drops the index entries of transactions whose records are not on the disk.
+        // Below `known`, the local log may have gaps from compaction. The local cleaner drops the index entries of
+        // transactions whose records are not on the disk, so the remote indexes are searched up to there.
         let local_from = local_start.max(partition.log().gap_limits()?.known);
         let end = covered.min(local_from.max(offsets.end));
         let has_gap = covered < local_start;

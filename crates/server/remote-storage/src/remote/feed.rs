@@ -25,7 +25,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 const MAX_FETCH_BYTES: i32 = 1024 * 1024;
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// About 8 s of retries.
+/// The failures in a row for which an unavailable leader is not reported. They take about 8 s.
 const ROUTINE_FAILURES: u32 = 10;
 
 /// A partition of the topic, with its batches and its high watermark.
@@ -50,7 +50,7 @@ impl Remote {
 
     /// Keeps the catalog current.
     pub(crate) async fn read_catalog(self: Arc<Self>) {
-        // The local replicas are opened only after the registration.
+        // The local replicas are opened only once the metadata has determined which of the loaded logs are in use.
         self.logs.cluster.wait_for(|_| self.logs.directories.are_claimed()).await;
         loop {
             // `known` is the topic's id and the leader of each partition. If the topic is another one than before,
@@ -92,6 +92,7 @@ impl Remote {
             // There is no result at all if the leader has not responded.
             let mut failure = fetched.is_empty().then_some(ErrorCode::LeaderNotAvailable);
             for fetched in fetched {
+                // An error of one partition does not stop the others.
                 failure = self.apply_fetched(fetched).await.err().or(failure);
             }
             let Some(code) = failure else {
@@ -116,6 +117,7 @@ impl Remote {
             // The log has lost records. Leaders find the segments of those again in the store.
             self.catalog.reset(number, self.catalog_offset(number, EARLIEST).await?);
         }
+        // The error is returned after a reset too, so the next fetch follows a backoff.
         let (batches, high_watermark) = result?;
         // Wake the tiering task of each local replica whose remote segments have changed.
         for key in self.catalog.apply(number, &batches, high_watermark).map_err(|error| error.code())? {
@@ -141,6 +143,8 @@ impl Remote {
 
         let read = |number: i32| -> Result<(Bytes, Offset), ErrorCode> {
             let (offset, last_fetched_epoch, _) = self.catalog.position(number);
+            // This reads like a consumer: from the leader only, up to the high watermark, and at least one batch.
+            // Without `is_estimate`, the read checks the batch headers.
             let request = ReadRequest {
                 offset,
                 max_bytes: MAX_FETCH_BYTES as u32 / numbers.len() as u32,
@@ -164,7 +168,8 @@ impl Remote {
         numbers.iter().map(|&number| (number, read(number))).collect()
     }
 
-    /// Sends a Fetch request to another broker. Returns `None` if the request fails or times out.
+    /// Fetches the partitions `numbers` from another broker, which waits up to `wait` for new records. Returns `None`
+    /// if the request fails or times out.
     async fn fetch_there(
         &self,
         topic_id: Uuid,
@@ -184,6 +189,7 @@ impl Remote {
             }
         };
         let partitions = numbers.iter().copied().map(wanted).collect();
+        // With the defaults, this is a consumer's fetch without a session, which reads up to the high watermark.
         let request = FetchRequest {
             max_wait_ms: wait.as_millis() as i32,
             min_bytes: 1,
@@ -192,6 +198,7 @@ impl Remote {
             ..Default::default()
         };
 
+        // The response may take `MAX_WAIT` longer than the leader waits.
         let response = tasks::timeout(wait + MAX_WAIT, self.client.brokers.ask(leader, &request)).await?.ok()?;
         let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).map(|partition| {
             let batches =
@@ -229,6 +236,7 @@ impl Remote {
 
     /// Sends ListOffsets for one partition to another broker.
     /// A response without an offset fails with OFFSET_NOT_AVAILABLE.
+    /// `replica_id` is -1 for a consumer's view of the log, and this broker's id for a follower's.
     pub(crate) async fn list_offset(
         &self,
         leader: NodeId,
@@ -239,7 +247,7 @@ impl Remote {
         let topics =
             vec![list_offsets_request::Topic { name: topic.into(), partitions: vec![wanted], ..Default::default() }];
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        // The future is boxed to keep this function's own small.
+        // The future is boxed, so that the future of this function stays small.
         let response =
             Box::pin(self.client.brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
         let found = response

@@ -26,7 +26,7 @@ use super::{Access, Cursor, Remote, RemoteError};
 
 /// The most that a fetch gets from one partition's cached chunks.
 const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
-/// The most that a read that waits keeps for its fetch. Both limits admit one larger batch.
+/// The most that a task's read, which waits for the store, keeps for its fetch. Both limits admit one larger batch.
 pub(super) const MAX_KEPT_BYTES: usize = 1024 * 1024;
 /// Further fetches get an empty response.
 const MAX_PENDING_READS: usize = 4_096;
@@ -34,7 +34,7 @@ const MAX_PENDING_READS: usize = 4_096;
 const RESULT_LIFETIME: Duration = Duration::from_secs(2);
 /// Clients retry an error at once, so it is delayed.
 pub(super) const ERROR_DELAY: Duration = Duration::from_millis(250);
-/// The readers that are recognized as sequential.
+/// How many ends of recent reads are remembered, in order to recognize sequential readers.
 const MAX_SEQUENTIAL_READERS: usize = 256;
 
 /// The partition, its leader epoch, the offset, and whether the reader wants only committed records.
@@ -110,12 +110,14 @@ impl RemoteReads for Remote {
         if purged <= partition.local_start() {
             return partition.local_start();
         }
+        // `tiered_end` is the first offset that awaits its upload, and `None` while the list of remote segments loads.
         self.tiered_end(partition).map_or(purged, |end| end.min(purged))
     }
 
     /// Returns a finished read or cached batches. Otherwise it starts a task for the read, and returns `Pending`.
     fn read(self: Arc<Self>, partition: &Partition, request: &ReadRequest) -> Result<RemoteRead, ErrorCode> {
-        // Not even a batch header would fit into the response.
+        // `is_full` means that not even a batch header would fit into the response. `Pending` also stands for a read
+        // that has nothing to return.
         let is_full = !request.at_least_one && (request.max_bytes as usize) < HEADER_LENGTH;
         if is_full || request.offset >= partition.readable_end(request.isolation) {
             return Ok(RemoteRead::Pending);
@@ -155,6 +157,7 @@ impl RemoteReads for Remote {
 impl Remote {
     /// Reads from the cache alone. Returns `None` if the read is throttled, needs a download, or fails.
     fn read_cached(self: &Arc<Self>, partition: &Partition, request: &ReadRequest) -> Option<Batched> {
+        // `allowance` fails with the time to wait while the broker is above its rate limit for remote fetches.
         self.throttles.remote_fetch.allowance(self.logs.clock.monotonic()).ok()?;
         // A read that does not wait for downloads can complete in one poll, so it needs no waker.
         let waits = false;
@@ -174,8 +177,8 @@ impl Remote {
 
         let remote = self.clone();
         self.tasks.spawn(async move {
-            // After a timeout, the read fails for the same reason.
-            // The catalog lists the remote segments, so the read needs it.
+            // The read needs the catalog, which lists the remote segments. If this wait times out, the read fails
+            // with `Loading`.
             let _ = remote.catalog.loaded(key.0).await;
             let mut permit = remote.fetches.permit().await;
             while let Err(delay) = remote.throttles.remote_fetch.allowance(remote.logs.clock.monotonic()) {
@@ -189,7 +192,8 @@ impl Remote {
                 permit.take();
                 tasks::sleep(ERROR_DELAY).await;
                 remote.report(&partition, error);
-                // The replica's tiering task checks a missing or corrupt offset again, and reports it to the operator.
+                // The tiering task checks a missing or corrupt offset again, and reports it. It is woken only if it had
+                // no such offset yet.
                 let tier = Tiered::of(&partition).state();
                 if error.is_loss() && tier.missing.lock().replace(request.offset).is_none() {
                     tier.changed.notify_one();
@@ -218,8 +222,8 @@ impl Remote {
         }
     }
 
-    /// Reads the batches for a request from the remote segments. Unless `waits` is set, data that is not in the cache
-    /// fails with `NotCached`.
+    /// Reads the batches for a request from the remote segments, with the aborted transactions that a `read_committed`
+    /// consumer needs. Unless `waits` is set, data that is not in the cache fails with `NotCached`.
     async fn read_batches(
         self: &Arc<Self>,
         partition: &Partition,
@@ -240,8 +244,11 @@ impl Remote {
             && covered < partition.local_start()
             && let Some(last) = chain.within(start..covered).last()
         {
-            // A transaction whose marker may be in the gap must not fail the records before it.
-            // So the read ends at the last stable offset of the last segment before the gap.
+            // Offsets between `covered` and the local log are missing. The outcome of a transaction whose marker may be
+            // in that gap is unknown, which must not fail the read of the records before it. So the read ends at
+            // `stable_end` from the layout (the cached indexes) of the last segment before the gap: all earlier
+            // transactions have their markers in or before that segment. A read that starts at or after that offset is
+            // not limited.
             let stable_end = self.layout(&Tiered::of(partition).id(), last, waits).await?.stable_end;
             end = if stable_end > start { end.min(stable_end) } else { end };
         }
@@ -251,11 +258,13 @@ impl Remote {
         cursor.recent_bytes = recent_bytes(tasks::now());
         let batches =
             cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
+        // The cursor has moved its range past the batches, and has noted whether any of them is transactional.
         let next_offset = cursor.offsets.start;
         let has_transactions = cursor.has_transactions;
         drop(cursor);
 
-        // A transaction without a marker may have ended before the first batch.
+        // The list of aborted transactions starts at the first batch, which can be after `start`. A transaction that
+        // has ended in between must not be listed, because the consumer would never see its marker.
         let first =
             Batches::stored(&batches).next().and_then(Result::ok).map_or(start, |batch| batch.base_offset().max(start));
         let aborted = match has_transactions && request.isolation == Isolation::Committed {
@@ -263,7 +272,8 @@ impl Remote {
             false => Vec::new(),
         };
 
-        // A consumer's bytes count in full. Only in-sync replicas have a cap on their debt to a throttle.
+        // The throttle counts all these bytes against its rate. It is shared code with replication, which forgives a
+        // part of an in-sync replica's excess.
         let is_in_sync = false;
         self.throttles.remote_fetch.record(batches.len(), is_in_sync, self.logs.clock.monotonic());
         let at = tasks::now();

@@ -46,9 +46,9 @@ use tasks::TaskGroup;
 use tiering::{Author, Chain};
 use types::{ErrorCode, LeaderEpoch, Offset, Str};
 
-/// The small segments whose objects are checked at once. A check downloads the indexes, so a large one takes several.
+/// How many small segments are checked at once. A check downloads the indexes, so a large segment counts as several.
 pub(crate) const CHECK_PERMITS: u32 = 32;
-/// What a GiB of the memory budget allows.
+/// The remote segments that the catalog may list for each GiB of the memory budget.
 const SEGMENTS_PER_GIB: usize = 400_000;
 
 /// Why work on remote segments has failed.
@@ -153,7 +153,7 @@ impl RemoteError {
         matches!(self, Foreign(_) | Reformatted | Taken { .. } | WrongUrl(_) | Lost { .. })
     }
 
-    /// False if it passes by itself, or if the store has logged it.
+    /// False if the error is transient, or if the store's client has logged it.
     pub(crate) fn needs_log_line(&self) -> bool {
         match self {
             RemoteError::Store(error) => {
@@ -189,6 +189,7 @@ pub struct Remote {
 }
 
 impl Remote {
+    /// Creates the broker's access to the store, and registers it with the partitions for their remote reads.
     pub fn new(
         store: Store,
         cluster_id: Str,
@@ -198,8 +199,11 @@ impl Remote {
         tasks: TaskGroup,
         disk: &runtime::Disk,
     ) -> Arc<Remote> {
-        // A sixth of this memory holds the results that wait for their fetches, and the rest the downloaded chunks.
+        // A sixth of this memory holds the results that wait for their fetches, and the rest the downloaded parts of
+        // segments.
         let cache_bytes = logs.settings.get_long("vltava.store.cache.bytes") as usize;
+        // The raiser reports a failed check of the owner to operators. The claim file is this broker's copy of the
+        // controller's record of which store the cluster uses.
         let remote = Arc::new(Remote {
             catalog: Default::default(),
             stats: Default::default(),
@@ -250,6 +254,7 @@ impl Remote {
         }
 
         let history: Vec<_> = log.epoch_starts()?.iter().map(|start| (start.epoch, start.start_offset)).collect();
+        // After a truncation, the epochs may not be those of `offsets`.
         if log.truncation_count() != truncations || partition.log_end() < offsets.end {
             return Err(RemoteError::Outdated);
         }
@@ -258,12 +263,12 @@ impl Remote {
         Ok(chain)
     }
 
-    /// The first offset that awaits its upload; `None` while the catalog loads.
+    /// The first offset that awaits its upload; `None` while the catalog loads, or if the chain cannot be built.
     pub fn tiered_end(&self, partition: &Partition) -> Option<Offset> {
         Some(self.chain(partition).ok()?.covered_from(partition.local_start()))
     }
 
-    /// The same, but `None` while the catalog may list segments that were lost before the store was claimed.
+    /// Like `tiered_end`, but also `None` while the catalog may list segments that were lost before a claim.
     pub(crate) fn stored_tiered_end(&self, partition: &Partition) -> Option<Offset> {
         if self.unchecked_claim(partition).is_some() { None } else { self.tiered_end(partition) }
     }
@@ -284,7 +289,7 @@ impl Remote {
                 // The remedy suggests twice the limit, and the memory budget that so many segments need.
                 let mut flags = format!("--set vltava.store.max.segments={}", (2 * limit).min(i32::MAX as usize));
                 let needed = (2 * limit * ((1 << 30) / SEGMENTS_PER_GIB)) as i64;
-                // The smallest budget allows more than this.
+                // Even the smallest memory budget allows a limit this low, so such a limit needs no larger budget.
                 if *limit > SEGMENTS_PER_GIB / 32 && needed > self.logs.settings.get_long("vltava.memory.bytes") {
                     flags += &format!(" --set vltava.memory.bytes={needed}");
                 }
@@ -298,6 +303,7 @@ impl Remote {
     /// `leader_epoch` is the epoch in which it leads the segments' partition.
     pub(crate) fn author(&self, leader_epoch: LeaderEpoch) -> Author {
         let LogManager { node, cluster, clock, .. } = &self.logs;
+        // With `metadata_offset`, another broker can tell a deleted topic from one that it does not know yet.
         Author { broker: *node, leader_epoch, metadata_offset: cluster.applying_offset(), now_ms: clock.now_ms() }
     }
 

@@ -47,9 +47,11 @@ impl Remote {
     ) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;
         let checked = async {
+            // `checks` limits how many checks and listings run at once.
             let _permit = self.checks.acquire_many((1 + segment.size / BYTES_PER_PERMIT).min(MAX_PERMITS)).await;
             let log = format!("{path}{LOG_SUFFIX}");
             let (indexes, size) = tokio::join!(download(|| self.read_indexes(&path, segment)), self.store.size(&log));
+            // The first value of `indexes` is the manifest. `stored` gives a chunk's byte range in the `.log` object.
             // The `.log` object must reach the end of the last chunk that the manifest lists.
             let chunks = indexes?.0.chunks;
             let expected = chunks.stored(chunks.count().saturating_sub(1)).end;
@@ -107,6 +109,7 @@ impl Remote {
     }
 
     /// The paths of a partition's segments that have all their objects in the store.
+    /// A path is the name of those objects without its suffix.
     pub(crate) async fn list_paths(&self, partition: &PartitionId) -> Result<BTreeSet<String>, RemoteError> {
         let _permit = self.checks.acquire_many(MAX_PERMITS).await;
         let names: BTreeSet<String> =
@@ -119,6 +122,7 @@ impl Remote {
     }
 
     /// The segments of a partition that have all their objects in the store, even if the catalog does not list them.
+    /// While the catalog is loading, all their manifests are downloaded.
     pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<RemoteSegment>>, RemoteError> {
         let mut paths = self.list_paths(partition).await?;
         // The catalog describes the segments that it knows, so only the others need a download of their manifests.
@@ -149,9 +153,11 @@ impl Remote {
         Ok(())
     }
 
-    /// Deletes the first few of these segments, each of which comes with the event that starts its deletion.
-    /// The order is: record the start in the catalog, delete the objects, record the end. It returns the first failed
-    /// deletion.
+    /// Deletes the first `MAX_PARALLEL` of these segments; the caller calls it again for the rest. Each comes with the
+    /// event that starts its deletion: `DeleteStarted`, or `CopyAborted` for an unfinished copy.
+    /// The order is: record the start in the catalog, delete the objects, record the end. The catalog therefore keeps a
+    /// segment until its objects are gone. It returns the first failed deletion.
+    /// The records name `leader_epoch`, in which this broker leads the partition. It is -1 for a deleted topic.
     pub(crate) async fn delete_segments(
         &self,
         partition: &PartitionId,
@@ -162,6 +168,7 @@ impl Remote {
             |segment: &RemoteSegment| matches!(self.catalog.state(partition.key(), segment), Ok(Some(State::Deleting)));
 
         segments.truncate(MAX_PARALLEL);
+        // A segment in the state `Deleting` has its start recorded already, by an attempt that did not finish.
         let not_started: Vec<_> = segments.iter().filter(|(segment, _)| !is_deleting(segment)).cloned().collect();
         // Only the cluster that owns the store may delete there, and `owner` fails for any other.
         self.owner().await?;

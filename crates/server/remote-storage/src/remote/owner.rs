@@ -1,4 +1,4 @@
-//! Decides whether this cluster may write to its store. Three records must agree:
+//! Decides whether this cluster may write to its object store. Three records must agree:
 //!
 //! | Record | Says |
 //! |---|---|
@@ -44,7 +44,7 @@ pub(super) struct Ownership {
     owner: Mutex<Option<Owner>>,
     /// Why the store is not this cluster's.
     pub(super) problem: Mutex<Option<RemoteError>>,
-    /// Set once a controller has rejected the claim.
+    /// When the claim is offered again. It is set once a controller has rejected the claim as unsupported.
     next_offer: Mutex<Option<Instant>>,
     file: ClaimFile,
     /// Holds the condition for `problem`.
@@ -182,12 +182,13 @@ impl Remote {
         kind.because(error).with("url", location).with("cluster", &self.cluster_id).with("incarnation", incarnation)
     }
 
-    /// Does one full check, and writes those of the three records that are missing.
+    /// Does one full check, and writes those of the three records that are missing. Returns the store's owner, and
+    /// fails unless that agrees with this cluster.
     async fn read_owner(&self) -> Result<Owner, RemoteError> {
         let cluster = &self.logs.cluster;
         if self.last_owner().is_none() {
-            // An image from before this broker's registration may lack the claim.
-            // Offset 0 is published once this node has caught up with the metadata log.
+            // Until a check has succeeded, the metadata may be too old to have the claim. `reached(0)` waits until
+            // this node has published any metadata, and `wait_for` until that has this process's registration.
             cluster.reached(0).await;
             let has_caught_up = |image: &metadata::ClusterImage| {
                 image.broker(self.logs.node).is_some_and(|broker| broker.epoch == cluster.broker_epoch())
@@ -195,8 +196,10 @@ impl Remote {
             cluster.wait_for(has_caught_up).await;
         }
 
-        // A rehearsal of a restore leaves the store to its owner, so only the URL is checked.
+        // A read-only claim marks a cluster that was restored from another cluster's store as a rehearsal. It leaves
+        // the store to its owner, so only the URL is checked.
         if let Some(claim) = self.claim().filter(|claim| claim.is_read_only) {
+            // `forbid_changes` makes every later write and deletion of this store client fail.
             self.store.forbid_changes();
             let owner = Owner::new(&self.cluster_id, claim.incarnation);
             return if self.is_named_in(&claim) { Ok(owner) } else { Err(RemoteError::WrongUrl(claim.location)) };
@@ -204,6 +207,7 @@ impl Remote {
 
         let content = match self.store.get(Owner::NAME, Owner::MAX_BYTES).await {
             Err(error) if error.is_not_found() => {
+                // `missing_owner` fails unless the store is this cluster's, or may become it.
                 self.create(Owner::NAME, self.missing_owner().await?.encode()).await?;
                 // Another broker or cluster may have created the object first, so it is read back.
                 self.store.get(Owner::NAME, Owner::MAX_BYTES).await?
@@ -213,12 +217,12 @@ impl Remote {
         let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
 
         self.check_owner(&owner).await?;
-        // The lineage is checked only at the first check, and when the owner has changed.
+        // The lineage is checked until a check has succeeded, and again when the owner has changed.
         if self.last_owner().as_ref() != Some(&owner) {
             self.check_lineage(owner.incarnation).await?;
         }
         self.record_claim(&owner).await?;
-        // A broker with another URL may have been first.
+        // A broker with another URL may have recorded its claim first, so the check is repeated.
         self.check_owner(&owner).await.map(|()| owner)
     }
 
@@ -279,6 +283,7 @@ impl Remote {
             _ if lineage.names_other_than(&self.cluster_id) || own.is_none() && !has_topics => {
                 Err(RemoteError::Foreign(other))
             }
+            // The last incarnation is this cluster's, so only the owner object was lost.
             _ => Ok(Owner::new(&self.cluster_id, latest)),
         }
     }
@@ -300,8 +305,10 @@ impl Remote {
         match (claim, needed) {
             // The cluster has never used a store.
             (None, None) => Ok(Owner::new(&self.cluster_id, latest)),
-            // The segments are from Apache Kafka, or a mistyped URL looks like a new store.
+            // The catalog has segments, but the cluster has no claim. If the store has them, Apache Kafka has written
+            // them. Otherwise the URL is mistyped, and only looks like a new store.
             (None, Some((partition, segment))) => match self.check_stored(&partition, &segment).await {
+                // `WrongStore` means that the store lacks the segment.
                 Err(RemoteError::WrongStore(_)) => Err(lost),
                 checked => checked.map(|()| Owner::new(&self.cluster_id, latest)),
             },
@@ -313,6 +320,7 @@ impl Remote {
                 let owner = Owner::new(&self.cluster_id, latest.max(claim.incarnation) + 1);
                 Ok(Owner { is_claimed: true, accepts_loss: true, ..owner })
             }
+            // The cluster has used a store, and this one cannot be refilled from the disks.
             (Some(_), _) => Err(lost),
         }
     }
@@ -394,7 +402,8 @@ impl Remote {
             return Err(RemoteError::Reformatted);
         }
 
-        // A restore writes a lineage without an origin, and earlier releases wrote none with a cluster id.
+        // A lineage can lack the origin, as after a restore, or the cluster id, if an earlier release wrote it. This
+        // adds them, and keeps a stored origin if this broker knows none.
         own.origin = own.origin.or(stored.origin);
         if (own.origin, &own.cluster_id) != (stored.origin, &stored.cluster_id) {
             self.store.put(&name, own.encode()).await?;
@@ -439,7 +448,8 @@ impl Remote {
         }
         let command = Command::RememberStore(Box::new(claim_of(&self.store, &self.cluster_id, owner.incarnation)));
         match Box::pin(self.client.controller.ask_within(RECORD_TIMEOUT, command)).await {
-            // The controller has stored the claim in a no-op record. Wait until this broker's image has it.
+            // The controller has stored the claim, and `NoOp` only means that it returns no data. Wait until this
+            // broker's image has the claim.
             Ok(Answer::NoOp(Ok(()))) => {
                 let recorded = tasks::timeout(RECORD_TIMEOUT, self.logs.cluster.wait_for(|_| is_recorded())).await;
                 recorded.ok_or(RemoteError::NotRecorded(ErrorCode::RequestTimedOut))

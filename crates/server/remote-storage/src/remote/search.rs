@@ -22,7 +22,7 @@ use super::{Access, Cursor, Remote, RemoteError};
 #[derive(Clone, Copy)]
 struct Query {
     min_timestamp: TimestampMs,
-    /// Otherwise the first record that is not older.
+    /// The scan returns the record with the highest timestamp. Otherwise it returns the first that matches.
     wants_newest: bool,
 }
 
@@ -45,6 +45,7 @@ impl Remote {
         let timeout_ms = live.layers(&self.logs.settings).value("remote.list.offsets.request.timeout.ms");
         let timeout = tasks::millis(timeout_ms.and_then(|value| value.trim().parse::<i64>().ok()).unwrap_or(0));
 
+        // `report` logs an error and records it as the broker's problem, unless it is transient or logged elsewhere.
         let search = async {
             loop {
                 match self
@@ -60,17 +61,20 @@ impl Remote {
         tasks::timeout(timeout, search).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
-    /// One attempt of `search_with_retries`.
+    /// One attempt of `search_with_retries`, which describes the parameters.
     async fn search_once(
         self: &Arc<Self>,
         partition: &Partition,
         timestamp: Option<TimestampMs>,
         local: Option<Found>,
     ) -> Result<Option<Found>, RemoteError> {
+        // `end` is the offset below which this replica reads from the store, and `start` is the first offset of the
+        // log.
         let end = self.remote_end(partition);
         let chain = self.chain(partition)?;
         let start = chain.log().start;
-        // The record could be in a gap between the remote segments, so a gap fails the search.
+        // `covered_from` returns the first offset at or after its argument that no piece has. The record could be in
+        // such a gap, so a gap fails the search.
         let covered = chain.covered_from(chain.log().start);
         if covered < end {
             return Err(RemoteError::Gap(covered));
@@ -90,7 +94,9 @@ impl Remote {
             return Ok(local);
         }
 
-        // A segment's timestamp is an upper bound: the record that had it may be deleted.
+        // What remains is the search for the highest timestamp. A segment's `max_timestamp` is only an upper bound,
+        // because the record that had it may be deleted. The sort is stable, so pieces with the same bound stay in the
+        // order of offsets.
         pieces.sort_by_key(|piece| Reverse(piece.segment.max_timestamp));
         let mut newest = local;
         for piece in pieces {
@@ -125,6 +131,7 @@ impl Remote {
         let near =
             self.layout(&Tiered::of(partition).id(), piece, waits).await?.index.offset_before(query.min_timestamp);
         let offsets = near.max(piece.start)..piece.end;
+        // Only a scan for the newest record reads the whole piece, so only it downloads ahead.
         let access = Access { waits, reads_ahead: query.wants_newest };
         let mut cursor = Cursor::new(self, partition, chain, offsets.clone(), access);
 
@@ -133,6 +140,7 @@ impl Remote {
             let batches = cursor.read(MAX_KEPT_BYTES).await?;
             // Decompression can take much memory, so `run_large` lets only one thread do such work at a time.
             let scanned = tasks::block_in_place(|| self.client.work.run_large(|| query.scan(&batches, &offsets)));
+            // A later match is newer than the earlier ones, so it replaces them.
             found = scanned.map_err(StorageError::from)?.or(found);
         }
         Ok(found)
@@ -146,6 +154,7 @@ impl Query {
         let mut found = None;
         for batch in Batches::stored(batches) {
             let batch = batch?;
+            // Compaction can leave a batch without records.
             if batch.max_timestamp() < self.min_timestamp
                 || batch.count() == 0
                 || (found.is_some() && !self.wants_newest)

@@ -20,13 +20,14 @@ const PROBLEM_LIFETIME: Duration = Duration::from_secs(7);
 #[derive(Debug, Default)]
 pub struct Stats {
     pub copies: Requests,
-    /// The start states that followers have loaded in order to skip remote records.
+    /// The loads of the leader epochs and the producer snapshot with which a follower skips remote records.
     pub starts: Requests,
     pub(crate) compactions: Requests,
     pub(super) fetches: Requests,
     pub(super) deletions: Requests,
+    /// The bytes of local segments that were deleted early, because a disk was nearly full.
     pub(crate) evicted_bytes: AtomicU64,
-    /// Another cluster owns the store.
+    /// The object store is marked as belonging to another cluster.
     pub(super) is_foreign: AtomicBool,
     /// The last error, with the time at which it is over.
     problem: Mutex<Option<(Duration, RemoteError)>>,
@@ -60,7 +61,7 @@ impl Remote {
     }
 
     /// Why this broker cannot use the store. A missing or corrupt object is no such reason, because the store has
-    /// responded. The read or the round that needs the object raises its own condition.
+    /// responded. The read or the tiering task that needs the object reports it.
     pub fn failure(&self) -> Option<RemoteError> {
         let of_owner = self.ownership.problem.lock().clone();
         let problem = of_owner.or_else(|| self.problem().filter(|error| !error.is_loss()));
@@ -75,13 +76,14 @@ impl Remote {
 
     /// Records an error for `problem`. The check of the store's owner keeps its errors itself.
     pub(crate) fn note_problem(&self, error: &RemoteError) {
-        // An error of the local log says nothing about the store. Its directory or its partition has the condition.
+        // An error of the local log says nothing about the store. Its directory or its partition reports it.
         if !error.is_about_owner() && !matches!(error, RemoteError::Log(_)) {
             *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
         }
     }
 
-    /// Writes the metrics to the page. `partitions` are the broker's replicas.
+    /// Writes the metrics to the page that Prometheus scrapes. `partitions` are the broker's replicas. The names that
+    /// start with `kafka_` are those of Kafka's MBeans.
     pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
         let stats = &self.stats;
         for (kind, requests) in [("copy", &stats.copies), ("fetch", &stats.fetches), ("delete", &stats.deletions)] {
@@ -89,11 +91,13 @@ impl Remote {
         }
         stats.starts.print("kafka_server_brokertopicmetrics_buildremotelogauxstate", page);
         stats.compactions.print("vltava_remote_compaction_", page);
+        // The rate limiters count all bytes, even without a limit.
         page.counter(&format!("{PREFIX}copybytes_total"), &[], self.throttles.remote_copy.total());
         page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
         page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
 
-        // Only leaders count, so that a sum over the brokers has each partition once.
+        // Only leaders count, so that a sum over the brokers has each partition once. A partition whose remote segments
+        // are not known yet adds zeros.
         let mut topics = BTreeMap::<&str, [u64; 6]>::new();
         for partition in partitions.iter().filter(|partition| partition.log().is_tiered() && partition.is_leader()) {
             let sums = topics.entry(partition.topic_name()).or_default();
@@ -120,7 +124,8 @@ impl Remote {
         }
 
         let mut segments = 0;
-        // The catalog lists all remote segments. `each` returns how many partitions of its topic are still being read.
+        // The catalog lists the remote segments of each partition. `each` visits those lists, and returns how many
+        // partitions of `__remote_log_metadata`, from which they are loaded, are still being read.
         let loading = self.catalog.each(|_, partition| segments += partition.all().len());
         page.gauge("vltava_remote_catalog_segments", &[], segments as f64);
         page.gauge("vltava_remote_catalog_loading_partitions", &[], loading as f64);
@@ -133,7 +138,8 @@ impl Remote {
     /// The count and the bytes of the segments that are remote, that await their copy, and that await their deletion.
     /// Returns `None` while the remote segments are unknown.
     fn gauges(&self, partition: &Partition) -> Option<[u64; 6]> {
-        // The chain is the remote part of the log. The closed segments after its end await their copy.
+        // The chain is the remote part of the log. `covered_from` returns the first offset that it lacks, and
+        // `closed_from` the number and the bytes of the closed segments from there on.
         let chain = self.chain(partition).ok()?;
         let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
         // Garbage is what the log does not use, such as segments below the log start offset or replaced by compaction.

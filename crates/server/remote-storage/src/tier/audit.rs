@@ -4,6 +4,7 @@
 //! A lost segment that the disk still has is copied again (`copy`). One that only the store had is reported (`missing`).
 //!
 //! The *chain* is the remote part of the log, and a *piece* is the range of offsets that it takes from one segment.
+//! The *catalog* is the internal topic that lists the segments in the store and the state of each one's upload.
 
 use std::time::Duration;
 
@@ -58,14 +59,16 @@ impl Leader<'_> {
 
         let remote = self.remote;
         let chain = self.chain()?;
-        // Aiven's plug-in can store a segment outside the partition's directory.
+        // A segment with a `location` is from Aiven's Kafka plug-in, and can be outside the listed directory.
         let mut lost: Vec<_> = chain.pieces().iter().filter(|piece| piece.segment.location.is_none()).collect();
         if !lost.is_empty() {
+            // `list_paths` returns only the segments that have all their objects in the store.
             let paths = remote.list_paths(&self.id).await?;
             lost.retain(|piece| !paths.contains(&piece.segment.path(&self.id)));
         }
         if !lost.is_empty() {
-            // A wrong or an empty store has a condition of its own.
+            // `owner` checks that the store belongs to this cluster. A wrong or an empty store fails here, and has a
+            // condition of its own.
             remote.owner().await?;
             // The segments may have been deleted on purpose. Only those that the up-to-date catalog lists as finished
             // are lost.
@@ -76,6 +79,7 @@ impl Leader<'_> {
             self.check()?;
         }
 
+        // `Tiered` gives access to the partition's tiering state, which the replica's background task acts on.
         let tiered = Tiered::of(self.partition);
         let local_start = self.partition.local_start();
         let (only_remote, on_disk): (Vec<_>, Vec<_>) = lost.into_iter().partition(|piece| piece.start < local_start);
@@ -83,6 +87,7 @@ impl Leader<'_> {
             // The replica's task reads this offset again, and reports it while that fails.
             tiered.state().missing.lock().get_or_insert(piece.start);
         }
+        // Only the losses that the disk still has are reported here. Without any, `set` clears the condition.
         self.audit.raiser.set(on_disk.first().map(|piece| {
             let cause = format!("the objects of {} are missing or incomplete", piece.segment.path(&self.id));
             let condition = BACKUP_INCOMPLETE.because(cause).with("url", remote.store.location());

@@ -21,6 +21,7 @@ use super::local;
 use super::upload::Draft;
 use crate::remote::{Access, Cursor, RemoteError};
 
+/// A read that waits for downloads, and also starts those of the following chunks.
 pub(super) const SEQUENTIAL: Access = Access { waits: true, reads_ahead: true };
 /// A run is long, so it repeats a read this often before it gives up.
 const READ_ATTEMPTS: usize = 4;
@@ -29,6 +30,7 @@ const READ_BACKOFF: Duration = Duration::from_millis(500);
 /// The dirty offsets, if a run is due. A run ends with a segment, whose producer snapshot it reuses.
 /// Nothing from `stable_end` on is cleaned.
 fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: TimestampMs) -> Option<Range<Offset>> {
+    // The dirty part starts at the first offset whose key no run has seen.
     let start = chain.first_dirty();
     // A run cannot pass a gap between the remote segments.
     let limit = chain.covered_from(chain.log().start).min(stable_end);
@@ -37,6 +39,7 @@ fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: Timesta
     let cleanable = chain.from(start).iter().take_while(|piece| piece.end <= limit && is_old(piece));
     let end = cleanable.filter(|piece| piece.is_whole()).last()?.end;
 
+    // A run is due by `max.compaction.lag.ms` or by `min.cleanable.dirty.ratio`.
     let clean_bytes = chain.size_below(start);
     let total_bytes = chain.size_below(end);
     // A segment's first record can be `segment.ms` older than its last.
@@ -83,8 +86,8 @@ struct Run<'r> {
 }
 
 impl Leader<'_> {
-    /// Compacts if that is due. Returns true if it has.
-    /// It also returns true if another partition's run has kept it waiting, so that the caller tries again soon.
+    /// Compacts the partition's remote segments if that is due. Returns true if it has, and also if another
+    /// partition's run has kept it waiting, so that the caller tries again soon.
     pub(super) async fn clean(&mut self) -> Result<bool, RemoteError> {
         let manager = self.manager;
         let log = self.partition.log().clone();
@@ -93,20 +96,22 @@ impl Leader<'_> {
             return Ok(false);
         }
 
-        // The generation is read first, so that an upload fails if the chain is already outdated.
+        // `next_generation` is one above the highest of all segments; the zero id exempts none. It is read before the
+        // chain, so a segment that the chain misses has at least this generation, and `begin_upload` then fails.
         let no_exception = Uuid::ZERO;
         let generation = self.next_generation(no_exception)?;
         let chain = self.chain()?;
-        // Below the purged offset, the local cleaner may have removed tombstones. The store must have all of that part
-        // first.
+        // Below the purged offset, the compaction of the local log may have removed tombstones. A run starts only when
+        // the chain covers all of that part without a gap.
         let is_copied = chain.covered_from(chain.log().start) >= log.purged_offset()?;
-        // This first plan needs no download. It only shows whether a run can be due.
+        // This first plan needs no download. It only shows whether a run can be due. The dirty offsets are those that
+        // no run has compacted yet.
         let dirty = plan(&chain, &log.options(), log.last_stable_offset(), self.remote.logs.clock.now_ms());
         let last = chain.pieces().iter().rfind(|piece| piece.is_whole());
         let Some(last) = last.filter(|_| is_copied && dirty.is_some()) else { return Ok(false) };
 
-        // Only one run at a time is allowed on a broker.
-        // The wait is limited, because this task also copies.
+        // Only one run at a time is allowed on a broker. The wait is limited, because the same task also uploads this
+        // partition's closed segments.
         let Some(_permit) = tasks::timeout(READ_BACKOFF, manager.cleaner.acquire()).await else { return Ok(true) };
         let settings = self.remote.logs.live_settings();
         self.next_compaction = tasks::now() + tasks::millis(settings.get_long("log.cleaner.backoff.ms"));
@@ -114,7 +119,9 @@ impl Leader<'_> {
             return Ok(false);
         }
 
-        // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
+        // A restore from the store aborts a transaction whose commit marker was not uploaded yet, so its records must
+        // not replace others. The run therefore ends at the last stable offset of the store's own data, which the
+        // producer snapshot at the end of the last whole segment gives. If that is corrupt, 0 lets nothing be cleaned.
         let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
         // In a mirrored topic, the source cluster can limit compaction further.
         let stable_end = stable_end.min(self.partition.compactable_end());
@@ -122,8 +129,8 @@ impl Leader<'_> {
             plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
         let Some(dirty) = dirty else { return Ok(false) };
 
-        // The offset map takes at most half of the memory for uploads, which is 512 bytes for each KiB. No fsync is
-        // needed, because the run reads only what the store has.
+        // The offset map takes at most half of the memory for uploads: that memory is in KiB, hence the factor 512. No
+        // fsync of the local log is needed first, because the run reads only what the store has.
         let options = CleanerOptions {
             dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize)
                 .clamp(1, manager.upload_kibibytes as usize * 512)
@@ -137,7 +144,8 @@ impl Leader<'_> {
         self.remote.stats.compactions.count(&cleaned);
         let to = cleaned?;
         tracing::info!(partition = %self.partition, from = dirty.start, to, "compacted remote segments");
-        // Only a run that did not succeed is followed by the backoff.
+        // This cancels the backoff that was set above, so that only a run that has failed or was not due is followed by
+        // it.
         self.next_compaction = tasks::now();
         Ok(true)
     }
@@ -182,6 +190,7 @@ impl Leader<'_> {
         let keeps_from = keeps_from.min(on_disk);
         let log = partition.log().clone();
         let offsets = dirty.clone();
+        // The lookup of the aborted transactions waits for downloads, instead of failing on what is not cached.
         let waits = true;
         let aborted = remote.aborted(partition, chain, all.clone(), waits).await?;
         let (mut cleaner, mut position) =
@@ -198,6 +207,7 @@ impl Leader<'_> {
         }
         drop(cursor);
 
+        // `finish_map` returns the offset up to which the map has the keys, and so up to which this run cleans.
         let run = Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner };
         let mut pieces = chain.within(all);
         while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
@@ -206,8 +216,8 @@ impl Leader<'_> {
             // Each uploaded segment uses up one generation.
             generation += u64::from(Box::pin(self.replace(&run, group, generation, &mut position)).await?);
             pieces = rest;
-            // The disk must not fill up during a long run. The next round reports the errors.
-            // So closed segments are copied between the groups, and local retention deletes them.
+            // The disk must not fill up during a long run, so closed segments are copied between the groups, and local
+            // retention deletes them. The errors are ignored here, because the next round reports them.
             while matches!(Box::pin(self.copy()).await, Ok(true)) {
                 let _ = Box::pin(local::retain(remote, partition)).await;
             }
@@ -229,6 +239,7 @@ impl Leader<'_> {
         let mut repeated = position.clone();
         let offsets = group[0].start..last.end;
         let (size, has_changed) = self.filter(run, offsets.clone(), position, None).await?;
+        // These are the aborted transactions of the kept batches, which form the new segment's transaction index.
         let aborted = position.take_aborted();
         // A dirty segment is rewritten even without a change, so that its `cleaned_to` records the progress.
         if !has_changed && group.len() == 1 && offsets.end <= run.mapped.start {
@@ -276,6 +287,7 @@ impl Leader<'_> {
                 return Err(RemoteError::Outdated);
             }
 
+            // The cleaner keeps the batch that ends the group, if necessary as an empty batch.
             let kept = tasks::block_in_place(|| run.cleaner.filter(&batches, cursor.offsets.end, position))?;
             size += kept.len();
             has_changed = has_changed || kept != batches;

@@ -21,9 +21,9 @@ use crate::remote::RemoteError;
 /// Limits the uploads to a store that keeps losing them.
 pub(super) const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
-/// A WAL object holds the newest records of many diskless partitions. This is how long such records may wait for the
-/// roll of their segment, which a simulation shortens.
+/// How long the records of a diskless topic may wait for the roll of their segment. A simulation shortens it.
+/// Until they are tiered, their WAL objects stay. Each of those holds the newest records of many partitions, so it
+/// also keeps the deleted records of the others.
 fn max_time_in_wal() -> Duration {
     Duration::from_secs(if tasks::is_simulated() { 90 } else { 3_600 })
 }
@@ -32,14 +32,18 @@ impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
     pub(super) async fn copy(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
+        // These are the topic's settings for tiered storage.
         let rules = *Tiered::of(self.partition).state().rules.lock();
-        // A running compaction or move between log directories would replace the local segments during the copy.
+        // `Copying` means that tiered storage is on and that `remote.log.copy.disable` is not set. A running compaction
+        // or move between log directories would replace the local segments during the copy.
         if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
             return Ok(false);
         }
 
         let chain = self.chain()?;
         let local_start = self.partition.local_start();
+        // `tiered_end` is the first local offset that the store lacks. `unreadable` is an offset whose remote segment
+        // is missing or corrupt, and its repair comes first.
         let tiered_end = chain.covered_from(local_start);
         let unreadable = self.take_unreadable(&chain);
         // `closed_end` is the base offset of the active segment, so the store has every closed one.
@@ -47,9 +51,9 @@ impl Leader<'_> {
             return Ok(false);
         }
 
-        // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
-        // replica's segments could have values whose tombstones this log has lost, so they are replaced.
-        // The purged offset is the one below which the local cleaner may have removed tombstones.
+        // Below the purged offset, the local cleaner may have removed tombstones. The remote segments there may come
+        // from another replica, and still have the values that those tombstones deleted, so a mixture of the two logs
+        // would bring the values back. So they are replaced, from the end of this leader's last copy (`copied_end`) on.
         let next =
             if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
         let next = unreadable.unwrap_or(next);
@@ -58,16 +62,19 @@ impl Leader<'_> {
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
         let is_corrupt = self.partition.corrupt_segments().contains_key(&local.offsets.start);
-        // A replica whose disk runs short has requested the upload, so the topic's copy lag (`is_due`) does not apply.
+        // `is_due` applies the topic's copy lag, which delays an upload until the segment is old enough or enough bytes
+        // follow it. A replica whose disk runs short overrides that by requesting the offsets below `upload_before`.
         let is_needed = local.offsets.start < Tiered::of(self.partition).state().upload_before.load(Ordering::Relaxed);
         if !is_stable || is_corrupt || !(is_needed || rules.remote.is_due(age_ms, local.newer_bytes)) {
             return Ok(false);
         }
 
-        // This fails while the segment has a gap that no replica has explained. The future is boxed to keep this one
-        // small.
+        // A gap is a range of offsets without batches. This fails while the segment has one that no replica has
+        // explained. The upload starts after any gap before `next`, which would otherwise hide records in the store.
+        // The future is boxed to keep this one small.
         let start = self.gap_check.upload_start(self.remote, self.partition, &chain, local.offsets.clone(), next);
         let start = Box::pin(start).await?;
+        // A failed copy is repeated under its id, so that an outage does not fill the catalog.
         let draft = match self.failed_copy.take() {
             Some(draft) if self.can_repeat(&draft, &local, start) => draft,
             _ => Box::new(self.draft(&chain, &local, start, next < tiered_end).await?),
@@ -84,7 +91,7 @@ impl Leader<'_> {
         copied?;
 
         // The copy goes into the broker's next receipt, the list of its uploads with which a restore detects missing
-        // objects.
+        // objects. The notification wakes the task that writes the receipt.
         Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
         self.remote.logs.partitions.store().uploads.stored.notify_one();
         Ok(true)
@@ -98,7 +105,7 @@ impl Leader<'_> {
     pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
         let base = log.closed_end();
-        // The clock restarts with each new active segment.
+        // `base` starts the active segment. `in_wal_since` says since when that has had records, so a roll resets it.
         self.in_wal_since.take_if(|(first, _)| *first != base);
         let has_records = self.partition.log_end() > base;
         let is_mirrored = has_records && self.is_diskless_copy();
@@ -123,6 +130,7 @@ impl Leader<'_> {
     /// Returns `None` if no remote segment was found missing or corrupt, or if the repair is not allowed now.
     fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
         let offset = Tiered::of(self.partition).state().unreadable.lock().take()?;
+        // Compaction has rewritten the remote segments below `rewritten_end`.
         if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end()
         {
             return None;
@@ -163,11 +171,13 @@ impl Leader<'_> {
         }
         let author = self.remote.author(self.epoch);
         let mut draft = Draft::of_local(self.remote, self.partition, chain, local, start, author).await?;
-        // The chain can be older than the first batch of this leader's epoch.
+        // The draft has its leader epochs from the chain, which can be older than the first batch of this leader's
+        // epoch.
         if self.chain()?.history() != chain.history() {
             return Err(RemoteError::Outdated);
         }
 
+        // The new generation must be above that of every segment, so none is exempt.
         let no_exception = Uuid::ZERO;
         let generation = if replaces { self.next_generation(no_exception)? } else { 0 };
         draft.segment =

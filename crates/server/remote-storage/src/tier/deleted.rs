@@ -21,6 +21,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 /// Deletes the remote segments of deleted topics, for the partitions of the catalog that this broker leads.
+/// It runs again at each change of the metadata, and at least once in `interval`.
 pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
     let cluster = &remote.logs.cluster;
     let started_ms = remote.logs.clock.now_ms();
@@ -29,9 +30,10 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
     let mut retry = remote.logs.conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
 
     loop {
-        // A cluster that rehearses a restore is read-only, and must delete nothing.
+        // A cluster that rehearses a restore only reads the object store of another cluster, and must delete nothing
+        // there.
         cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some() && !remote.is_read_only()).await;
-        // The offset first: the image is then at least as new.
+        // The offset is read first, so that the image is at least as new.
         let offset = cluster.published_offset();
         let image = Arc::clone(&cluster.image());
 
@@ -41,14 +43,17 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
             let topic_id = partition.id.topic_id;
             let exists = image.topic_by_id(topic_id).is_some();
             let was_seen = seen_before.contains(&topic_id);
+            // A deleted topic stays in `seen` for as long as the catalog has segments of it.
             if exists || was_seen {
                 seen.insert(topic_id);
             }
 
             // A missing topic was deleted if this broker has seen it, or has read the metadata log past its creation
-            // (`created_by`). Apache Kafka's records lack that offset, so the age of the last copy decides for them.
+            // (`created_by`). Apache Kafka's records lack that offset. Their topic counts as deleted if its last
+            // segment was copied before this process started, because it then cannot be a new one.
             let is_old = partition.copied_ms < started_ms - MAX_CLOCK_SKEW_MS;
             let has_existed = was_seen || partition.created_by.map_or(is_old, |created_by| created_by <= offset);
+            // `number` is the partition of the catalog's topic that has these records. Only its leader deletes.
             let is_led_here =
                 remote.logs.partitions.topic(CATALOG_TOPIC).and_then(|topic| topic.partition(number)).is_some()
                     && image.partition(CATALOG_TOPIC, number).is_some_and(|state| state.leader == remote.logs.node);
@@ -74,6 +79,7 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
             continue;
         }
         retry.succeeded();
+        // The pause limits the rate of the scans while the metadata changes often.
         tasks::sleep(MIN_PAUSE).await;
         // Look again when the metadata changes, or after the interval.
         tasks::timeout(interval, cluster.reached(offset + 1)).await;

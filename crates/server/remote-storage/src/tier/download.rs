@@ -29,8 +29,8 @@ pub(super) fn needs_whole_log(partition: &Partition) -> bool {
 /// Returns true if the disk has the whole log now.
 pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
     let log = partition.log().clone();
-    // Local segments below the purged offset may lack the tombstones of the values that a download brings back. Local
-    // retention deletes those segments first.
+    // Below the purged offset, the cleaner may have removed tombstones, so a download could bring deleted values back.
+    // Local retention deletes the local segments there first.
     if !is_due(partition) || partition.local_start() < log.purged_offset()? {
         return Ok(false);
     }
@@ -44,8 +44,9 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Res
     prepend(remote, partition, &chain, (chain.log().start, no_producers), is_due).await
 }
 
-/// Puts the records from `start` on in front of the local ones. That is the log start offset, or the start of a piece
-/// with the producer snapshot there. Returns false if they are no longer wanted.
+/// Downloads the records from `start` on, and puts them in front of the local ones. `start` is the log start offset, or
+/// else the start of a piece, and then `producers` is the producer snapshot at that offset. Returns false, and leaves
+/// the log unchanged, if `is_wanted` ceases to hold during the download.
 pub(super) async fn prepend(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
@@ -61,15 +62,17 @@ pub(super) async fn prepend(
     }
 
     let offsets = start..prefix.end();
+    // `covered_from` returns the first offset at or after its argument that no piece has.
     if chain.covered_from(offsets.start) < offsets.end {
         return Err(RemoteError::Gap(chain.covered_from(offsets.start)));
     }
 
     // Each piece becomes one local segment.
     for piece in chain.within(offsets.clone()) {
-        // The log start offset can be inside a batch.
+        // The log start offset can be inside a batch, so the first local segment starts where its remote one does.
         let base = if piece.start == chain.log().start { piece.segment.start } else { piece.start };
         tasks::block_in_place(|| prefix.begin_segment(base))?;
+        // `SEQUENTIAL` makes a read wait for its download, and start those of the following chunks.
         let mut cursor = Cursor::new(remote, partition, chain, piece.start..piece.end.min(offsets.end), SEQUENTIAL);
         while !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
@@ -83,11 +86,12 @@ pub(super) async fn prepend(
         tasks::block_in_place(|| prefix.end_segment(aborted))?;
     }
 
+    // `Outdated` means that the partition has changed meanwhile, here so that it has no log directory.
     let directory = remote.logs.directories.at(partition.directory()).cloned().ok_or(RemoteError::Outdated)?;
     let prepend = move || {
-        // The cleaner must see the new values before it removes any tombstone. It records the end of a run after
-        // releasing its lock, so once more afterwards.
-        // `reset` moves the cleaner's checkpoint back to the log start offset.
+        // The cleaner must see the new values before it removes any tombstone, so `reset` moves its checkpoint back
+        // to the log start offset. A run of the cleaner records its end after it has released the log's lock, so the
+        // reset is repeated afterwards.
         let reset = || directory.set_cleaned_to(&log, log.log_start_offset());
         Ok(log.prepend(prefix, reset)? && reset().map(|()| true)?)
     };

@@ -28,45 +28,56 @@ impl Leader<'_> {
         let options = self.partition.log().options();
         let local_start = self.partition.local_start();
 
+        // `delete` means that `cleanup.policy` includes retention. `Tiering::Off` means that the log keeps no remote
+        // segments. Any that are left are deleted below.
         if options.delete && self.tiering() != Tiering::Off {
             let now_ms = self.remote.logs.clock.now_ms();
+            // Each offset counts once: from the remote segments below `local_start`, and from the disk after it.
             let size = chain.size_below(local_start) + self.partition.log().size_from(local_start);
-            // The log start offset under these limits. A negative limit means none.
+            // The log start offset under these limits. A negative limit means none. `Chain::retained_from` passes the
+            // oldest remote segments while they have expired, or fit into the `excess` bytes.
             let retained_from = |limits: &storage::LogOptions| {
                 let oldest_ms = if limits.retention_ms < 0 { TimestampMs::MIN } else { now_ms - limits.retention_ms };
                 let excess = u64::try_from(limits.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
                 chain.retained_from(oldest_ms, excess, local_start)
             };
 
-            // A mirrored topic also has the retention of its source, which may delete only what the source has deleted
-            // too.
+            // A topic that is mirrored from another cluster also has the retention of its source. That may delete only
+            // below `end`, the source's log start offset. Without such retention, 0 deletes nothing.
             let mirrored = Mirrored::of(self.partition)
                 .copied_retention()
                 .map_or(0, |(limits, end)| retained_from(&limits).min(end));
-            // Nothing is known about the records in a gap at the start until the store was searched for them.
-            // A `next_gap_search` in the future means that such a search has just happened.
+            // A gap at the log start may hold records that the catalog has lost, and that have not expired. So
+            // retention waits until `close_gap` has searched the store. A `next_gap_search` in the future means that it
+            // just has.
             if chain.covered_from(chain.log().start) > chain.log().start || tasks::now() < self.next_gap_search {
                 let start = retained_from(&options).max(mirrored);
                 if start > self.partition.log().log_start_offset() {
-                    // This can wait through an outage, in which an operator may raise the retention.
+                    // This can wait through an outage of the store, in which an operator may raise the retention. A
+                    // change of the settings replaces their `Arc`.
                     self.remote.owner().await?;
                     if !Arc::ptr_eq(&options, &self.partition.log().options()) {
                         return Ok(true);
                     }
                 }
+                // `move_start` does nothing unless this raises the log start offset.
                 self.move_start(start).await?;
             }
         }
 
         let chain = self.chain()?;
-        // A topic that is no longer tiered loses all its remote segments.
+        // `garbage` lists the segments that the log does not need, such as those below its start, each with the event
+        // that starts its deletion. A topic that is no longer tiered loses all its remote segments. `with` gives `None`
+        // for a partition without segments.
         let is_tiered = self.partition.log().is_tiered();
         let garbage = |catalog: &PartitionCatalog| match is_tiered {
             true => catalog.garbage(&chain),
             false => catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect(),
         };
         let mut garbage = self.remote.catalog.with(self.id.key(), garbage)?.unwrap_or_default();
-        // An unfinished replacement may be the only copy of its records if the catalog has lost its last record.
+        // `CopyAborted` deletes a segment that compaction has written and that the catalog lists as unfinished. If the
+        // catalog has only lost the record of its completion, it may be the only copy of its records. So `can_abort`
+        // requires that other segments or the disk have them.
         garbage.retain(|(segment, event)| !matches!(event, Event::CopyAborted) || self.can_abort(&chain, segment));
 
         self.check()?;
@@ -74,8 +85,8 @@ impl Leader<'_> {
             return Ok(false);
         }
 
-        // The store gets the new log start offset before it loses the segments, so that a restore can tell expiry from
-        // loss.
+        // The store gets the new log start offset before it loses the segments, so that a restore of the cluster from
+        // the store can tell expiry from loss.
         self.remote.logs.partitions.store().uploads.log_starts_backed_up().await;
         self.check()?;
         self.remote.delete_segments(&self.id, self.epoch, garbage).await.map(|()| true)
@@ -111,6 +122,7 @@ impl Leader<'_> {
         // The count rises whenever the catalog may have lost records.
         let resets = self.remote.catalog.reset_count();
         self.remote.owner().await?;
+        // Read the catalog to its end, and list the segments whose objects are complete in the store.
         self.remote.catch_up(self.id.key()).await?;
         let mut stored = self.remote.list_segments(&self.id).await?;
         let chain = self.chain()?;
@@ -121,6 +133,7 @@ impl Leader<'_> {
         let found = Chain::new(stored.iter().cloned(), chain.history(), chain.log().start..self.partition.log_end());
 
         // With a catalog that reaches the disk, an isolated older segment is left over from a deposed leader.
+        // `covered_until` returns the lowest offset from which the segments reach its argument without a gap.
         let is_intact = chain.covered_until(local_start) < local_start
             && found.covered_until(local_start) == chain.covered_until(local_start);
         if !is_intact {

@@ -30,8 +30,11 @@ pub(super) struct GapCheck {
 }
 
 impl GapCheck {
-    /// Returns the offset from which these offsets of a local segment may be uploaded. The store needs them only from
-    /// `needed` on. So the upload starts after any gap before that, which would otherwise hide records in the store.
+    /// Returns the offset from which these offsets of a local segment may be uploaded. It fails while a gap in the part
+    /// to upload is in doubt, or if the segment is corrupt.
+    ///
+    /// The store already has the offsets before `needed`. The upload would take their place, so a gap there would hide
+    /// stored records. It therefore starts after any such gap.
     pub(super) async fn upload_start(
         &mut self,
         remote: &Arc<Remote>,
@@ -58,7 +61,7 @@ impl GapCheck {
             if start >= needed {
                 start = start.max(limits.known);
             }
-            // The upload itself rejects any gap beyond the limits.
+            // `limits.end()` is the higher of the two limits. The upload itself rejects any gap beyond it.
             if start >= offsets.end.min(limits.end()) {
                 return Ok(self.upload_start);
             }
@@ -71,6 +74,7 @@ impl GapCheck {
                     continue;
                 }
                 Step::Gap(gap, reason) => (gap, reason),
+                // The repair accepts the gaps within the log's limits, because the problem here is not a gap.
                 Step::Corrupt(reason) => return Err(repair(partition, start, Gaps::Allowed, &reason)),
             };
 
@@ -81,6 +85,8 @@ impl GapCheck {
                 continue;
             }
 
+            // A gap is explained if it ends below `known` or the log start offset. Any other one must be confirmed,
+            // which can raise the limits.
             if limits.judge(gap.end, partition.log_start()) != GapVerdict::Explained {
                 limits = confirm(remote, partition, chain, gap.clone(), &reason).await?;
             }
@@ -158,6 +164,8 @@ async fn confirm(
         }
         // Another replica has the records, so the repair must treat every gap of the segment as a loss.
         Finding::Loss => return Err(repair(partition, gap.start, Gaps::Rejected, reason)),
+        // `Confirmed` means that the other replicas lack the records too. The upload may pass such a gap unless the
+        // store has records there.
         Finding::Explained(_) | Finding::Confirmed => {
             if !is_stored(remote, partition, chain, gap.clone()).await? {
                 return Ok(limits);
@@ -172,6 +180,7 @@ async fn confirm(
 
     // No later gap of an only replica can be confirmed either, so one marker accepts them all.
     let known = if finding == Finding::Unconfirmed(Doubt::NoOtherReplica) { limits.inherited } else { gap.end };
+    // The error names the file with which an operator accepts the gaps below `known`.
     let marker = GapLimits { known, inherited: 0 }.file_name();
     Err(RemoteError::UnconfirmedGap { gap, doubt, marker })
 }
@@ -183,6 +192,7 @@ async fn is_stored(
     chain: &Chain,
     offsets: Range<Offset>,
 ) -> Result<bool, RemoteError> {
+    // The cursor waits for the downloads that it needs, and starts no others.
     let mut cursor = Cursor::new(remote, partition, chain, offsets, Access { waits: true, reads_ahead: false });
     match read(&mut cursor).await {
         Ok(batches) => Ok(!batches.is_empty()),
@@ -205,6 +215,7 @@ pub(super) fn repair(partition: &Partition, offset: Offset, gaps: Gaps, reason: 
 /// The offsets below which this log may have gaps.
 pub(super) async fn gap_limits(remote: &Remote, partition: &Partition) -> Result<GapLimits, RemoteError> {
     let log = partition.log().clone();
+    // Inherited gaps count as known if this directory's `cleaner-offset-checkpoint` shows an earlier compaction.
     let directory = remote.logs.directories.at(partition.directory()).cloned();
     remote.blocking(move || gaps::explained(&log, directory.as_deref())).await
 }

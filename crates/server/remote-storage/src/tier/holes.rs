@@ -36,6 +36,7 @@ const MAX_SEGMENTS: usize = 32;
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares the next few remote segments, and replaces the first that has a hole. Returns true if there may be more.
+/// `check` keeps the progress of the search for gaps in the local segment to upload, so a retry does not read it again.
 pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut GapCheck) -> Result<bool, RemoteError> {
     let remote = &manager.remote;
     if !is_compared(partition) {
@@ -52,7 +53,7 @@ pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut G
     for piece in pieces.iter().take(MAX_SEGMENTS) {
         match find(remote, partition, &chain, piece, start).await {
             Ok(Some(hole)) => return replace(manager, partition, &chain, piece, hole, check).await,
-            // The check before the local deletion has a missing or corrupt object copied again.
+            // A missing or corrupt object is skipped. The check before the local deletion has it copied again.
             Err(error) if !error.is_loss() => return Err(error),
             // A thorough comparison was requested meanwhile, so this result must not move `compared_end`.
             _ if thorough_end.load(Ordering::Relaxed) != thorough_before => return Ok(true),
@@ -112,6 +113,8 @@ pub(super) async fn compare(remote: &Arc<Remote>, partition: &Partition, log_sta
     // The result is `None` after an error.
     let differs = async {
         remote.catalog.loaded(partition.key()).await.ok()?;
+        // If the follower skips to its leader's records, it deletes its whole log. So its inherited offsets are
+        // searched for gaps too.
         require_thorough(remote, partition, partition.log_end()).await.ok()?;
         let chain = remote.chain(partition).ok()?;
         // This broker's catalog can be older than the leader's.
@@ -131,17 +134,19 @@ pub(super) async fn compare(remote: &Arc<Remote>, partition: &Partition, log_sta
 
     match tasks::timeout(COMPARE_TIMEOUT, differs).await.flatten() {
         Some(true) => Comparison::Differs,
+        // After an error or a timeout, the result depends on how far the comparison has come.
         _ if unknown >= partition.log_end() => Comparison::Stored,
         _ => Comparison::UnknownFrom(unknown),
     }
 }
 
-/// Has the inherited offsets before `end` compared again. Reading them all at each start would take too long.
+/// Requires a thorough comparison of the inherited offsets before `end`, which also searches them for gaps. That is
+/// done only on demand, because reading them all at each start would take too long.
 async fn require_thorough(remote: &Remote, partition: &Partition, end: Offset) -> Result<(), RemoteError> {
     let tier = Tiered::of(partition).state();
     let limits = gaps::gap_limits(remote, partition).await?;
     let end = end.min(limits.inherited);
-    // Only inherited offsets on the disk can have a gap without a known cause.
+    // Only inherited offsets on the disk can have a gap without a known cause. Below `known`, gaps have one.
     if end > limits.known.max(partition.local_start()) {
         let before = tier.thorough_end.fetch_max(end, Ordering::Relaxed);
         if before < end {
@@ -221,6 +226,7 @@ async fn may_differ(
 
     match remote.blocking(move || log.bytes_between(offsets)).await {
         Ok(local_bytes) if local_bytes != u64::from(end.saturating_sub(start)) => Ok(true),
+        // Only the offsets that need a thorough comparison are searched, and that range can be empty.
         // Equal sizes prove nothing if the local log has a gap too.
         Ok(_) => gaps::has_gap(remote, partition, thorough).await,
         Err(RemoteError::Log(StorageError::Corrupt { .. })) => Ok(true),
@@ -246,7 +252,8 @@ async fn first_local_batch(
     Ok(None)
 }
 
-/// Uploads the local segment that has the records of a hole in `piece`. Returns false if that must wait.
+/// Replaces `piece`, which lacks the batch at the offset `hole`, by uploading the local segment that has it. Returns
+/// true if the caller should run another round at once, and false if the upload must wait.
 async fn replace(
     manager: &Manager,
     partition: &Partition,
@@ -266,25 +273,30 @@ async fn replace(
     may_upload()?;
 
     let log = partition.log().clone();
+    // No local segment has the offset if the log has deleted or truncated it meanwhile.
     let Some(local) = remote.blocking(move || log.local_segment(hole)).await? else { return Ok(false) };
-    // Only closed segments are uploaded, so the next round does it.
+    // Only closed segments are uploaded, so this round rolls the log, and the next one uploads.
     if local.is_active {
         let log = partition.log().clone();
         return remote.blocking(move || log.roll().map(|_| true)).await;
     }
-    // A follower's high watermark can lag, but what the store has of its history is committed.
+    // Only a segment that is committed and not corrupt is uploaded. A follower's last stable offset can lag, but the
+    // offsets that the chain covers without a break from `hole` on are committed too.
     let stable_end = chain.covered_from(hole).max(partition.log().last_stable_offset());
     if local.offsets.end > stable_end || partition.corrupt_segments().contains_key(&local.offsets.start) {
         return Ok(false);
     }
 
     // Records that compaction has left on the disk must not replace those that it has left in the store.
+    // So in a segment with compacted offsets, the replacement starts at the hole.
     let is_uncompacted = local.offsets.start >= uncompacted_start(remote, partition, chain).await?;
     let start = if is_uncompacted { local.offsets.start } else { hole };
 
-    // This fails while the local segment has a gap that no replica has explained.
+    // The upload starts after any local gap before the hole, which would hide records in the store. This fails while
+    // the local segment has a gap that no replica has explained.
     let start = check.upload_start(remote, partition, chain, start..local.offsets.end, hole).await?;
-    // The author is only informative here, because `register` writes the catalog's records with its own.
+    // The draft describes the segment to upload. Its author, the writer of a catalog record, is a placeholder here,
+    // because `register` sets its own.
     let mut draft = Draft::of_local(remote, partition, chain, &local, start, Author::default()).await?;
     let shadowed = chain.within(start..local.offsets.end).iter().map(|piece| piece.segment.generation);
     let generation = shadowed.max().unwrap_or(0) + 1;

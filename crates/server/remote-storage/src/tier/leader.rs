@@ -60,12 +60,16 @@ pub(super) struct Upload<'u> {
 }
 
 impl<'m> Leader<'m> {
+    /// The state of a replica that has just become the leader in `epoch`. It has copied nothing and has not compared
+    /// the catalog with the store, and its gap search, repair and compaction may run at once.
     pub(super) fn new(manager: &'m Manager, partition: &'m Arc<Partition>, epoch: LeaderEpoch) -> Leader<'m> {
         let remote = &manager.remote;
+        // `Tiered` gives access to the partition's tiering state. The id names the partition in the catalog and the
+        // store.
         let id = Tiered::of(partition).id();
         let now = tasks::now();
-        // The leader epoch is the upper half of a generation, so this leader's generations are above those of all
-        // earlier ones.
+        // `used_generation` starts with the leader epoch in its upper 32 bits, so this leader's generations are above
+        // those of all earlier ones.
         Leader {
             manager,
             remote,
@@ -92,6 +96,7 @@ impl<'m> Leader<'m> {
     /// Fails if the metadata or the catalog shows a later leader. What was read before a successful check is therefore
     /// from this leader's log, and includes no work of a successor.
     pub(super) fn check(&self) -> Result<(), RemoteError> {
+        // The catalog has the highest leader epoch of its records, and none for a partition without segments.
         let is_deposed = self.remote.catalog.with(self.id.key(), |catalog| catalog.leader_epoch)? > Some(self.epoch);
         if is_deposed || self.partition.check_leader(self.epoch).is_err() { Err(RemoteError::Outdated) } else { Ok(()) }
     }
@@ -120,6 +125,7 @@ impl<'m> Leader<'m> {
         self.remote.catalog.state(self.id.key(), &draft.segment)
     }
 
+    /// Writes this event for the draft's segment to the catalog.
     async fn record(&self, draft: &Draft, event: Event) -> Result<(), RemoteError> {
         self.remote.record(&self.id, self.epoch, &[(draft.segment.clone(), event)]).await
     }

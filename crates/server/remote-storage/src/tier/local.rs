@@ -23,8 +23,10 @@ use crate::remote::{CHECK_PERMITS, Remote, RemoteError};
 /// The segments that one round checks and deletes.
 const MAX_SEGMENTS: usize = 4;
 
-/// Deletes the segments that are due. Returns true if there may be more.
+/// Runs one round of local retention: deletes the local segments that are due and that the store has. Returns true if
+/// more may be due.
 pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
+    // `rules` has the topic's tiering mode and its local retention.
     let rules = *Tiered::of(partition).state().rules.lock();
     let log = partition.log().clone();
     let now_ms = remote.logs.clock.now_ms();
@@ -32,20 +34,24 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
         return Ok(false);
     }
 
+    // A download is due if a compacted topic has unlimited local retention, and only the store has some of its records.
     let wants_all = download::is_due(partition);
+    // The count is read before the plan, so that `delete` notices a truncation in between and deletes nothing.
     let truncations = log.truncation_count();
     let start = partition.local_start();
     let chain = remote.chain(partition)?;
-    // The local cleaner compacts only below the tiered end. It stops altogether while a download is due.
+    // The tiered end is the first offset from `start` on that the chain lacks. The local cleaner compacts only below
+    // it, and stops altogether while a download is due.
     log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
-    // A download brings these segments back together with the values of the tombstones that they lack.
+    // While a download is due, the segments below the purged offset go whatever the retention, because they may lack
+    // the tombstones of the values that it brings back. The download replaces them.
     let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
 
     let planned = chain.clone();
     let directories = remote.logs.directories.clone();
     let plan = move || {
         let end = deletable_end(&log, &rules, &planned, start..outdated_end, now_ms);
-        // This removes the segments below the log start offset.
+        // Besides local retention, this removes the segments below the log start offset.
         directories.retain(&log, now_ms);
         end
     };
@@ -61,6 +67,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     }
 
     let removable = Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired };
+    // Nothing is deleted unless the store has all the chosen segments.
     check(remote, partition, &removable).await.1?;
     delete(remote, partition, removable).await
 }
@@ -102,6 +109,7 @@ pub(super) async fn check(
         for (piece, checked) in pieces.iter().zip(tasks::join_all(checks).await) {
             let start = piece.start.max(offsets.start);
             let checked = match checked {
+                // The objects exist, so check that they have every batch that the local log has.
                 Ok(()) => Box::pin(holes::check_whole(remote, partition, chain, piece)).await,
                 failed => failed,
             };
@@ -143,14 +151,14 @@ pub(super) async fn delete(
             partition.log().delete_local_before(offsets.end, truncations)
         };
 
-        // Update the recorded end of the log, because its segments have changed. Parked fetches may have to read from
-        // the store now.
+        // Update the list of the log's segments with which a restart detects removed files. Parked fetches may
+        // have to read from the store now.
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
         match reason {
             Reason::Expired => {
-                // If tiering ends, this shows that local retention has caused the local start.
+                // If tiering ends, `expired_end` shows that local retention has deleted the earlier records.
                 Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
                 // The files go after a delay that lets readers finish.
                 directories.later(removal);
@@ -193,13 +201,14 @@ fn deletable_end(
         // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
         let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
         let age_ms = now_ms.saturating_sub(segment.modified_ms.filter(|_| goes_by_file).unwrap_or(segment.newest_ms));
-        // A negative limit means none, and fails both tests.
+        // A negative limit means none, and fails both tests. `newer_bytes` is the size of all later segments.
         let is_expired = (0..age_ms).contains(&rules.local_retention_ms)
             || u64::try_from(rules.local_retention_bytes).is_ok_and(|bytes| segment.newer_bytes >= bytes.max(1));
         if !is_expired && segment.size > 0 && end >= outdated_end {
             break;
         }
 
+        // With `remote.log.copy.disable` the state is not `Copying`, and a rolled segment would not be copied.
         if segment.is_active && rules.tiering == Tiering::Copying {
             log.roll()?;
         }

@@ -100,7 +100,8 @@ impl Manager {
             let mut before = std::mem::take(&mut running);
             for partition in logs.partitions.all() {
                 let key = partition.key();
-                // The replica is or was tiered in this process, or the catalog has segments of it.
+                // The replica is or was tiered in this process, or the catalog has segments of it. `with` returns
+                // `Ok(None)` for a partition without segments, and fails while the catalog is loading.
                 if Tiered::of(&partition).has_state() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
                     // A replica that was removed and created again needs a new task.
                     let known = before.remove(&key).filter(|(managed, ..)| managed.as_ptr() == Arc::as_ptr(&partition));
@@ -135,18 +136,21 @@ impl Manager {
         sender
     }
 
-    /// Runs the rounds of one replica, and never returns.
+    /// Runs the rounds of one replica, and never returns. A round does one step of each kind of work that is due. The
+    /// next one follows a change of the replica, the task interval, or the backoff after an error.
     async fn run(&self, partition: &Arc<Partition>) {
+        // These two keep state between the rounds: the leader's, and the progress of `holes` in a local segment.
         let mut leader = None;
         let mut hole_check = GapCheck::default();
         let conditions = &self.remote.logs.conditions;
         let mut retry = conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
-        // Holds the condition for a missing object.
+        // This holds the condition for a missing object for as long as `missing::check` keeps it raised.
         let lost = conditions.raiser();
         let waiter = Waiter::default();
 
-        // The values whose change can make work due. Only the segments that end below the last stable offset can be
-        // copied.
+        // The values whose change can make work due. Only the segments that end at or below the last stable offset can
+        // be copied. `closed_end` is the base offset of the active segment. A new leader does not know its high
+        // watermark, and so what is committed, until that reaches its own epoch (KIP-207).
         let marks = || {
             let log = partition.log();
             let stable = partition.log().last_stable_offset();
@@ -171,6 +175,8 @@ impl Manager {
 
             // The futures of the steps are large. They are boxed, so that an idle task does not hold their memory.
             let result = Box::pin(self.round(partition, &mut leader, &mut hole_check)).await;
+            // `has_loss` is true while an offset that the store should have is unreadable. The next round then comes
+            // sooner, and tries that offset again.
             let has_loss = Box::pin(missing::check(&self.remote, partition, &lost)).await;
             let interval = if has_loss { self.interval.min(MAX_BACKOFF) } else { self.interval };
 
@@ -180,31 +186,39 @@ impl Manager {
                     tokio::select! {
                         biased;
                         () = has_changed => {}
+                        // The topic's settings or the catalog have changed.
                         () = Tiered::of(partition).state().changed.notified() => {}
                         () = tasks::sleep(if has_more { Duration::from_millis(1) } else { interval }) => {}
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%partition, %error, "a round of tiered storage has failed");
+                    // `note_problem` keeps the error for a while as the broker's latest problem with the store.
                     if retry.failures() >= ROUTINE_FAILURES && error.needs_log_line() {
                         self.remote.note_problem(&error);
                     }
                     let stalled = TIERING_STALLED.because(&error).partition(partition.topic_name(), partition.number());
                     // Each arm returns the backoff. `lasting` reports its condition at once, `passing` if the failures
-                    // continue, and `expected` reports none.
+                    // continue, and `expected` reports none. `condition_for` has a condition for the errors that
+                    // concern the whole broker: an unavailable catalog, and the segment limit, which an operator must
+                    // raise.
                     let delay = match (self.remote.condition_for(&error), &error) {
                         (Some(condition), RemoteError::TooManySegments(_)) => retry.lasting(condition),
                         (Some(condition), _) => retry.passing(condition),
+                        // Some offsets have no records and no known cause. An operator accepts that by creating the
+                        // file `marker`, so the condition names its path.
                         (None, RemoteError::UnconfirmedGap { marker, .. }) => {
                             let waiting =
                                 GAP_UNCONFIRMED.because(&error).path(partition.log().path().join(marker).display());
                             retry.passing(waiting.partition(partition.topic_name(), partition.number()))
                         }
-                        // A gap and a problem with the store's owner have conditions of their own, and `Outdated` needs
-                        // only another attempt.
+                        // A gap, which is an offset that no segment has, has a condition of its own. `Outdated` means
+                        // that the partition changed during the round, and needs only another attempt.
                         (None, RemoteError::Gap(_) | RemoteError::Outdated) => retry.expected(),
                         // The failed directory has a condition of its own, whose remedy is the right one.
                         (None, RemoteError::Log(storage::StorageError::Offline { .. })) => retry.expected(),
+                        // The store belongs to another cluster or is the wrong one, which the check of its owner
+                        // reports.
                         (None, error) if error.is_about_owner() => retry.expected(),
                         (None, _) => retry.passing(stalled),
                     };
@@ -230,6 +244,7 @@ impl Manager {
             return Ok(false);
         }
 
+        // This waits until the catalog has loaded the partition's segments.
         self.remote.catalog.loaded(partition.key()).await?;
         // A cluster that rehearses a restore changes nothing in the store.
         if self.remote.is_read_only() {
@@ -238,15 +253,12 @@ impl Manager {
 
         let epoch = partition.as_leader(|leading| leading.epoch());
         if leader.as_ref().map(|leading| leading.epoch) != epoch {
-            // The image that elects this broker may also change the topic's settings, which the publisher applies
-            // later.
-            // The publisher is the task that applies the metadata to this broker. This waits until it has finished that
-            // image.
+            // The image that elects this broker may also change the topic's settings. So wait until this broker has
+            // applied all of that image.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
-            // The last leader may have crashed before its receipt.
-            // A receipt lists a broker's uploads, so that a restore can detect missing objects. This has the next one
-            // written.
+            // The last leader may have crashed before it wrote its receipt, so this has the next one written. A receipt
+            // lists a broker's uploads, so that a restore can detect missing objects.
             self.remote.logs.partitions.store().uploads.stored.notify_one();
         }
 
@@ -255,6 +267,7 @@ impl Manager {
             return Box::pin(rewind::run(&self.remote, partition, leader.as_ref())).await;
         }
 
+        // Each step returns whether it has more to do. The error of one does not keep the later ones from running.
         let mut steps = vec![Box::pin(holes::fill(self, partition, hole_check)).await];
         steps.push(Box::pin(local::retain(&self.remote, partition)).await);
         if let Some(leader) = leader {
@@ -272,6 +285,7 @@ impl Manager {
         steps.push(Box::pin(download::run(&self.remote, partition)).await);
 
         // One kind of work that keeps failing must not slow down the others.
+        // So an error is returned only if no step has more to do.
         if steps.iter().any(|step| matches!(step, Ok(true))) {
             return Ok(true);
         }

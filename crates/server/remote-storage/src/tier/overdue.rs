@@ -60,7 +60,7 @@ fn expire_one(remote: &Remote, directory: &LogDirectory, partition: &Partition) 
 }
 
 /// The end of the closed local segments that `retention.ms` or `retention.bytes` no longer keep.
-/// `chain` is the remote part of the log. Returns the start of the local log if nothing may be deleted.
+/// `chain` lists the log's segments in the object store. Returns the start of the local log if nothing may be deleted.
 fn expired_end(log: &Log, chain: &Chain, now_ms: TimestampMs) -> Result<Offset, StorageError> {
     let options = log.options();
     let start = log.local_start_offset();
@@ -68,14 +68,19 @@ fn expired_end(log: &Log, chain: &Chain, now_ms: TimestampMs) -> Result<Offset, 
     let oldest_ms = if options.retention_ms < 0 { TimestampMs::MIN } else { now_ms - options.retention_ms };
     let allowed = u64::try_from(options.retention_bytes).unwrap_or(u64::MAX);
 
-    // Retention deletes in order, so all that only the store has must be known, and must have expired.
+    // `excess` is the number of bytes by which the whole log, remote and local, exceeds `retention.bytes`.
     let excess = (chain.size_below(start) + log.size_from(start)).saturating_sub(allowed);
+    // Deleting local records raises the log start offset past all older ones, which only the store has. So `chain` must
+    // list those without a gap, and all must have expired. `covered_from` returns the first offset from the log start
+    // offset on that `chain` lacks, and `retained_from` the log start offset after retention of the remote segments.
     if chain.covered_from(chain.log().start) < start || chain.retained_from(oldest_ms, excess, start) < start {
         return Ok(start);
     }
 
     let mut end = start;
     while let Some(segment) = log.local_segment(end)? {
+        // `newest_ms` is the segment's largest timestamp. `newer_bytes` is the size of all later segments: if they
+        // reach `retention.bytes` alone, this one is not needed.
         let has_expired = segment.newest_ms < oldest_ms || segment.newer_bytes >= allowed;
         if !has_expired || segment.is_active || segment.offsets.end > log.high_watermark() {
             break;

@@ -41,26 +41,28 @@ impl Leader<'_> {
         let resets = remote.catalog.reset_count();
         let chain = self.chain()?;
 
+        // Each step narrows the pieces whose objects are missing, and needs requests only if some are left.
         let mut missing: Vec<_> = chain.pieces().iter().collect();
         if !missing.is_empty() {
             let paths = remote.list_paths(&self.id).await?;
             missing.retain(|piece| !paths.contains(&piece.segment.path(&self.id)));
         }
         if !missing.is_empty() {
-            // This broker's catalog may only be behind a regular deletion.
+            // A regular deletion may have removed the objects, so first read the catalog to its end.
             remote.catch_up(key).await?;
             missing.retain(|piece| matches!(remote.catalog.state(key, &piece.segment), Ok(Some(State::Finished))));
         }
         if !missing.is_empty() {
             remote.owner().await?;
             let mut stored = remote.list_segments(&self.id).await?;
-            // Only a segment with a generation above 0 can be a replacement, and only one that reaches into the chain
-            // matters.
+            // A compaction's replacement has a generation above 0, and a plain copy has 0. Only a replacement that
+            // reaches into the chain matters.
             stored.retain(|segment| segment.generation > 0 && segment.end > chain.pieces()[0].start);
             self.check()?;
+            // `register` adds them to the catalog as finished segments.
             remote.register(&self.id, &stored).await?;
-            // The replica's task reads this offset again, and reports it if no replacement has it. An audit repairs
-            // what the disk still has.
+            // The replica's task reads this offset again, and reports it if no replacement has it. The audit, a search
+            // for lost segments, repairs what the disk still has, and `hasten` makes it due at once.
             let lost = missing.iter().rfind(|piece| piece.start < self.partition.local_start());
             *Tiered::of(self.partition).state().missing.lock() = lost.map(|piece| piece.start);
             self.audit.hasten();
@@ -70,11 +72,11 @@ impl Leader<'_> {
         Ok(false)
     }
 
-    /// Drops the lost segments from the catalog after `vltava store claim`. The incarnation is the number of that
-    /// claim.
-    /// Runs once for each claim. An empty object records that, so that a later loss is not accepted too.
+    /// Drops the lost segments from the catalog after `vltava store claim`, once for each claim. An empty marker object
+    /// records that, so that a later loss is not accepted too. The owner's incarnation is the number of the claim.
     pub(super) async fn check_claim(&mut self) -> Result<(), RemoteError> {
         let remote = self.remote;
+        // This is `None` unless the store was claimed and `checked_in`, which is set below, has another incarnation.
         let Some(owner) = remote.unchecked_claim(self.partition) else { return Ok(()) };
         if !self.partition.log().is_tiered() {
             return Ok(());
@@ -95,23 +97,28 @@ impl Leader<'_> {
         Ok(())
     }
 
-    /// Starts the deletion of the segments that the catalog lists and the store lacks.
-    /// Those that are still on the disk are then copied again, and `close_gap` moves the log start past the others.
+    /// Marks the segments that the catalog lists and the store lacks as being deleted, so that the log no longer uses
+    /// them. Those that are still on the disk are then copied again, and `close_gap`, a later step of the leader, moves
+    /// the log start past the others. `owner` is the store's owner as `vltava store claim` has written it.
     async fn drop_lost_segments(&mut self, owner: &Owner) -> Result<(), RemoteError> {
         let remote = self.remote;
+        // This waits until this broker has read all committed catalog records of the partition.
         remote.catch_up(self.id.key()).await?;
-        // First add the replacements that the catalog has missed, so that their records do not count as lost.
+        // First add the replacements that the catalog has missed, so that their records do not count as lost. Clearing
+        // `reconciled_at` makes `reconcile` run even if it already has.
         self.reconciled_at = None;
         self.reconcile().await?;
 
         let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
         let paths = remote.list_paths(&self.id).await?;
         let mut lost = Vec::new();
-        // Without `--accept-loss`, only the segments that the disk still has are given up.
+        // Unless the claim had `--accept-loss`, only the segments that the disk still has are given up, which loses no
+        // records.
         for segment in
             segments.into_iter().filter(|segment| owner.accepts_loss || segment.start >= self.partition.local_start())
         {
-            // Aiven's plug-in can store a segment outside the partition's directory.
+            // A segment with a `location` is from Aiven's tiered storage plug-in for Apache Kafka, and can be outside
+            // the listed directory. It is checked alone. `is_loss` is true for a missing or corrupt object.
             let is_lost = match &segment.location {
                 None => !paths.contains(&segment.path(&self.id)),
                 Some(_) => match remote.check_stored(&self.id, &segment).await {
@@ -124,8 +131,11 @@ impl Leader<'_> {
             }
         }
 
+        // The report of the lost offsets is stored first, because it is derived from segments that the catalog still
+        // lists.
         self.report_loss(owner, &lost).await?;
         for some in lost.chunks(MAX_SEGMENTS_IN_BATCH) {
+            // Each batch of catalog records is written only while this cluster owns the store and this broker leads.
             remote.owner().await?;
             self.check()?;
             remote.record(&self.id, self.epoch, some).await?;
@@ -134,7 +144,7 @@ impl Leader<'_> {
             tracing::warn!(partition = %self.partition, segments = lost.len(), "gave up remote segments that the store has lost");
         }
 
-        // `close_gap` may run at once.
+        // `close_gap` pauses between its searches of the store. This lets it handle the dropped segments at once.
         self.next_gap_search = tasks::now();
         Ok(())
     }
@@ -167,6 +177,7 @@ impl Leader<'_> {
     /// Only then may it be deleted. Before the comparison with the store, it may be a finished one whose record was
     /// lost.
     pub(super) fn can_abort(&self, chain: &Chain, segment: &RemoteSegment) -> bool {
+        // This is the first offset from there on that no piece has.
         let covered = chain.covered_from(segment.start.max(chain.log().start));
         self.is_reconciled() && covered >= segment.end.min(self.partition.local_start())
     }

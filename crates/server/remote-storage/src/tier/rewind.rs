@@ -28,7 +28,7 @@ pub(super) fn is_due(partition: &Partition) -> bool {
     partition.log().is_tiered() && Mirrored::of(partition).with(|state| state.truncates()) == Some(true)
 }
 
-/// Returns true if there is more to do.
+/// Does the next part of the replica's current step. `leader` is `None` on a follower. Returns true if more remains.
 pub(super) async fn run(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
@@ -36,7 +36,7 @@ pub(super) async fn run(
 ) -> Result<bool, RemoteError> {
     let mirrored = Mirrored::of(partition);
     let epoch = leader.map_or_else(|| partition.leader_epoch(), |leader| leader.epoch);
-    // The flag is true if the step is done in this leader epoch already.
+    // There is nothing to do without a step, or if the flag says that it is done in this leader epoch already.
     let Some((step, false)) = mirrored.with(|state| state.store_step(partition.number(), epoch)).flatten() else {
         return Ok(false);
     };
@@ -74,6 +74,8 @@ async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind:
         // The log start offset needs no producer snapshot.
         None => (chain.log().start, None),
     };
+    // This puts the records from `start` on in front of the local ones. It returns false if `is_due` has ceased to
+    // hold.
     download::prepend(remote, partition, &chain, start, is_due).await
 }
 
@@ -89,7 +91,8 @@ async fn first_needed(
     let mut needed = common_end;
     if (partition.local_start()..partition.log_end()).contains(&common_end) {
         let log = partition.log().clone();
-        // A transaction that is open at the start of that segment has begun earlier, at the last stable offset.
+        // A transaction that is open at the start of the segment with `common_end` has begun earlier, at the last
+        // stable offset of that start.
         let state = remote.blocking(move || log.start_state(common_end)).await?;
         needed = state.last_stable_offset().filter(|offset| *offset < state.offset).unwrap_or(common_end);
     }
@@ -99,20 +102,25 @@ async fn first_needed(
 }
 
 impl Leader<'_> {
-    /// Deletes the next segments that end after this offset. Returns false if there are none.
+    /// On the partition's leader, deletes the next few remote segments that end after this offset. Returns true if it
+    /// has deleted some, and must be called again.
     async fn delete_from(&self, offset: Offset) -> Result<bool, RemoteError> {
         let remote = self.remote;
-        // This fails unless the cluster owns the store, and `check` fails if a later leader exists.
+        // `owner` fails unless this cluster owns the store. `catch_up` waits until this broker has read all committed
+        // catalog records of the partition, and `check` fails if a later leader exists.
         remote.owner().await?;
         remote.catch_up(self.id.key()).await?;
         self.check()?;
 
-        // The name of this empty object tells a rebuild to ignore what earlier leaders have stored beyond the offset.
-        // It is written once, after the catalog has all affected segments.
+        // A rebuild restores a lost log from the objects in the store. The name of this empty object tells it to ignore
+        // what earlier leaders have stored beyond the offset. It is written once, after the catalog has all affected
+        // segments.
         let name = Cut { leader_epoch: self.epoch, offset }.name(&self.id);
+        // The object is empty, so the size limit of the read is 0.
         match remote.store.get(&name, 0).await {
             Err(error) if error.is_not_found() => {
-                // The catalog can have lost segments, which a rebuild would still find.
+                // The catalog can have lost segments, which a rebuild would still find. `register` adds them again, so
+                // that they are deleted below.
                 let mut stored = remote.list_segments(&self.id).await?;
                 stored.retain(|segment| segment.end > offset);
                 remote.register(&self.id, &stored).await?;
@@ -121,6 +129,7 @@ impl Leader<'_> {
             read => drop(read?),
         }
 
+        // Each segment is paired with the catalog event that records the start of its deletion.
         let truncated = |catalog: &PartitionCatalog| -> Vec<_> {
             catalog
                 .all()
@@ -128,13 +137,16 @@ impl Leader<'_> {
                 .map(|segment| (segment.clone(), Event::DeleteStarted))
                 .collect()
         };
+        // The catalog has no entry for a partition without segments. The second `check` ensures that the list has no
+        // segment of a later leader.
         let segments = remote.catalog.with(self.id.key(), truncated)?.unwrap_or_default();
         self.check()?;
         if !segments.is_empty() {
             return remote.delete_segments(&self.id, self.epoch, segments).await.map(|()| true);
         }
 
-        // A deleted segment may have had earlier records too. They are copied again when their local one is closed.
+        // A deleted segment may have had earlier records too. The log rolls, because they are copied again only when
+        // their local segment is closed.
         let log = self.partition.log().clone();
         remote.blocking(move || log.roll().map(drop)).await?;
         // Wake the task that backs up the log start and tiered offsets.

@@ -1,8 +1,8 @@
-//! A follower whose next records are only in the store skips them (KIP-1023). It needs the leader epochs and the
+//! A follower whose next records are only in the object store skips them (KIP-1023). It needs the leader epochs and the
 //! producers at its new start.
 //!
 //! A Vltava leader sends them in tagged fields of ListOffsets, so replication depends on neither the store nor the
-//! catalog. With an Apache Kafka leader they come from the last remote segment.
+//! catalog (the list of remote segments). With an Apache Kafka leader they come from the last remote segment.
 //!
 //! The skip deletes the follower's log, which may have records that the store lacks. So the follower first compares
 //! the two (`holes`), and saves a copy of what it cannot compare.
@@ -26,8 +26,8 @@ const LATEST_TIERED: TimestampMs = -5;
 /// an ordinary start, in which the catalog loads, must not cause one.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Adds the leader's state at the segment that awaits its upload to a response.
-/// The state is the leader epochs and the producer snapshot at that segment's base offset.
+/// Adds the state with which a follower can start to a ListOffsets response. That is the leader epochs and the producer
+/// snapshot at the base offset of the first segment that awaits its upload.
 pub fn add_state(
     remote: Option<&Remote>,
     partition: &Partition,
@@ -65,6 +65,8 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
         if Tiered::of(partition).state().start.lock().is_none() && !partition.is_leader() {
             // The futures are boxed, so that an idle task does not hold their memory.
             let start = Box::pin(fetch(remote, partition)).await;
+            // `log_start` is the leader's. While the guard forbids the skip, `start` stays empty, so the fetcher
+            // signals again.
             if let Ok((_, log_start, _)) = start
                 && !Box::pin(guard.allows(remote, partition, log_start)).await
             {
@@ -83,13 +85,14 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
 struct SkipGuard {
     /// Since when the log, with this end offset, could not be compared.
     unknown_since: Option<(Offset, Instant)>,
-    /// A copy has not fitted, so only a comparison ends the wait.
+    /// A copy has failed or has not fitted, so only a comparison ends the wait.
     lacks_room: bool,
 }
 
 impl SkipGuard {
-    /// Returns true if the store has the log's records, or a copy of the uncertain ones was saved. `log_start` is the
-    /// leader's.
+    /// Returns true if the store has the log's records, or a copy of the uncertain ones was saved. After false, the
+    /// follower keeps its log, and `run` calls this again later. The records before `log_start`, the leader's log start
+    /// offset, need no check.
     async fn allows(&mut self, remote: &Arc<Remote>, partition: &Partition, log_start: Offset) -> bool {
         let log_end = partition.log_end();
         // A log that has changed starts its wait again.
@@ -98,9 +101,11 @@ impl SkipGuard {
         }
         let from = match holes::compare(remote, partition, log_start).await {
             Comparison::Stored => return true,
+            // A remote segment may lack records that this log has.
             Comparison::Differs => return false,
             // A canary is a deliberate bug that only tests turn on.
             Comparison::UnknownFrom(_) if canary::planted("skip-drops-uncompared-records") => return true,
+            // The catalog or the store has not shown that it has the records from this offset on.
             Comparison::UnknownFrom(offset) => offset,
         };
 
@@ -111,6 +116,8 @@ impl SkipGuard {
 
         let Some(directory) = remote.logs.directories.at(partition.directory()).cloned() else { return false };
         let log = partition.log().clone();
+        // `keep_copy` saves the batches from `from` on in the replica's log directory, up to a size limit. Its last
+        // argument marks the copy with a reason, which selects the condition that the broker reports for it.
         match remote.blocking(move || directory.keep_copy(&log, from, Truncation::Unconfirmed)).await {
             // No bytes were left out, so the copy is complete.
             Ok((copy, 0)) => {

@@ -1,4 +1,4 @@
-//! Writes the objects of one remote segment: `.log`, `.indexes`, and last the manifest. The callers keep the catalog.
+//! Writes the objects of one remote segment: `.log`, `.indexes`, and last the manifest. The callers update the catalog.
 //!
 //! The manifest describes the other two objects, so a segment without it is ignored. The catalog lists the segments in
 //! the store.
@@ -29,6 +29,7 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Describes a closed local segment from `start` on. The caller sets the segment's id and generation.
+    /// `chain` is the log that the partition's finished remote segments form, and supplies its leader epochs.
     pub(super) async fn of_local(
         remote: &Remote,
         partition: &Partition,
@@ -51,6 +52,7 @@ impl Draft {
                 Ok((log.start_state(offsets.end)?, aborted, log.bytes_between(offsets)?))
             }
         };
+        // The reads wait for the disk, so they run on a blocking thread.
         let (end, aborted, size) = remote.blocking(read).await?;
 
         let segment = RemoteSegment {
@@ -128,6 +130,7 @@ impl<'w> SegmentWriter<'w> {
     ) -> Result<(), RemoteError> {
         let throttle = &self.remote.throttles.remote_copy;
         let clock = &self.remote.logs.clock;
+        // `allowance` fails with the time to wait while the broker is above the rate.
         while let Err(delay) = throttle.allowance(clock.monotonic()) {
             check()?;
             tasks::sleep(delay).await;

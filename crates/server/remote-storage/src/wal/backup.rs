@@ -128,6 +128,7 @@ impl Wal {
     /// uploads.
     async fn back_up_metadata(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.image.lock().await;
+        // `announced` returns the published metadata offset and its image.
         let (offset, image) = self.logs.cluster.announced();
         let mut waiting = self.logs.partitions.all();
         waiting.retain(|replica| Diskless::of(replica).awaits_backup() && is_diskless(&image, replica.key()));
@@ -138,6 +139,7 @@ impl Wal {
         }
 
         let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
+        // The markers come first, so that a restore can tell a deleted topic from one that is newer than its snapshot.
         self.mark_deleted_topics(&uploaded, &image).await?;
         // A canary is a deliberate bug that only tests turn on.
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
@@ -189,9 +191,11 @@ impl Wal {
         }
     }
 
-    /// Uploads the offsets of each partition of `__consumer_offsets` that this broker leads, if they have changed. A
-    /// group's offsets wait up to `hold` for the uploads that they depend on. If a group still waits then, the others
-    /// are written and the call fails, so that it is repeated.
+    /// Uploads the offsets of each partition of `__consumer_offsets` that this broker leads, if they have changed.
+    ///
+    /// A group's offsets wait up to `hold` until the bucket has what the group wrote before them to its changelog,
+    /// repartition and dead letter topics. After a restore, it would otherwise skip input whose results are lost. If a
+    /// group still waits then, the others are written and the call fails, so that it is repeated.
     async fn back_up_offsets(&self, hold: Duration) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.offsets.lock().await;
         let mut held_back = None;
@@ -200,12 +204,14 @@ impl Wal {
             let number = partition.number();
             let epoch = partition.leader_epoch();
             let end = partition.log_end();
+            // An empty partition has no offsets to back up.
             if end == 0 || !partition.is_leader() {
                 continue;
             }
 
             // Both this and `offset_records` return `None` unless the partition's coordinator is loaded.
             let Some(shares) = Box::pin(self.share_records(number)).await? else { continue };
+            // The start offsets of share groups are stored in another topic, so they can change while `end` stays.
             let current = (epoch, end, shares.clone());
             if uploaded.get(&number) == Some(&current) {
                 continue;
@@ -215,15 +221,18 @@ impl Wal {
             let now_ms = self.logs.clock.now_ms();
             let Some(offsets) = self.blocking(move || Ok(groups.offset_records(number))).await? else { continue };
             let mut records = [offsets, shares].concat();
+            // `held` is the error for a group that still waits. `records` then has that group's offsets from the last
+            // backup.
             let held = Box::pin(self.hold_offsets(number, &mut records, tasks::now() + hold)).await?;
             let encode = move || objects::encode_offsets(&records, epoch, now_ms).map_err(Failure::Local);
             let content = self.blocking(encode).await?;
 
+            // The object is named after the leader epoch, so a former leader cannot overwrite its successor's backup.
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
             self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
             self.note_backup(|backups| _ = backups.offsets.insert(number, epoch));
-            // A backup with held offsets is not remembered, so it is written again. Each leader epoch has one object,
-            // so only a new epoch can leave an old one to delete.
+            // A backup with held offsets is not remembered, so it is written again. `prune` keeps the two newest
+            // objects. Each leader epoch has one, so only a new epoch can leave an old one to delete.
             if held.is_some() {
                 held_back = held;
             } else if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
@@ -245,7 +254,8 @@ impl Wal {
         Some(Mark { leader_epoch, epoch_start, log_start, tiered_end })
     }
 
-    /// A broker keeps the marks of partitions that it led before, because their new leaders may have written none.
+    /// Writes this broker's marks if they have changed. A broker keeps the marks of partitions that it led before,
+    /// because their new leaders may have written none.
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
         // Any earlier check of the owner suffices for the name. Only a write needs a recent one.
@@ -282,6 +292,7 @@ impl Wal {
         let records = async {
             loop {
                 behind.retain(|(end, replica)| {
+                    // Only a diskless leader with records that wait for their upload has an upload lag.
                     Diskless::of(replica).upload_lag().is_some() && Diskless::of(replica).stored_end() < Some(*end)
                 });
                 if behind.is_empty() {

@@ -16,7 +16,7 @@ use super::objects::{self, KEEP};
 use super::takeover::{self, Owners, TAKEOVER_WAIT};
 use crate::remote::incarnations;
 
-/// The owner while the previous one is being stopped.
+/// The cluster id in the owner object while a claim waits for the previous owner to stop.
 const NO_CLUSTER: &str = "(an unfinished claim)";
 /// The partitions that an error names.
 const MAX_NAMED: usize = 10;
@@ -87,9 +87,10 @@ pub(super) fn summary(lost: &[LostOffsets]) -> String {
 }
 
 impl Claim {
-    /// Makes the claim.
+    /// Makes the claim, from the last incarnation that this cluster has used.
     pub async fn run(&self, store: &Store) -> Result<Claimed, ClaimError> {
-        // A number that is too low would abandon the cluster's own objects, or those of its ancestors.
+        // Use the last incarnation whose lineage names this cluster. A number that is too low would abandon the
+        // cluster's own objects, or those of its ancestors.
         let mut claim = self.clone();
         for number in incarnations(store).await?.into_iter().filter(|number| *number > self.incarnation) {
             let id = takeover::read_lineage(store, number).await?.and_then(|lineage| lineage.cluster_id);
@@ -100,8 +101,11 @@ impl Claim {
         claim.take(store).await
     }
 
-    /// Checks the claim, sets the objects of later incarnations aside, and writes the new owner.
+    /// Checks the claim, sets the objects of later incarnations aside, and writes the new owner. Those incarnations
+    /// belong to clusters that have used the store after this one, such as a restored copy of it.
     async fn take(&self, store: &Store) -> Result<Claimed, ClaimError> {
+        // `owners` is `None` if no cluster has used the store. Otherwise it has the owner that ran last, whose id is
+        // empty if it is unknown, and the highest incarnation that any object belongs to.
         let owners = Owners::read(store).await?;
         let lineage = takeover::read_lineage(store, self.incarnation).await?;
         // Without a lineage of its own, nothing shows that this cluster has used the store.
@@ -111,9 +115,12 @@ impl Claim {
         // The last owner, if it is known to be another cluster.
         let other = last.filter(|owner| !owner.cluster_id.is_empty() && owner.cluster_id != self.cluster_id);
         if let Some(other) = other.filter(|_| !self.take_over) {
+            // A cluster that has used the store may take it back from a stopped owner, even without `take_over`. An
+            // interrupted claim has left `NO_CLUSTER`, which is not an unrelated cluster, so the claim can be repeated.
             if lineage.is_none() && other.cluster_id != NO_CLUSTER {
                 return Err(ClaimError::Unrelated(other.cluster_id.clone()));
             }
+            // This watches the store for up to `TAKEOVER_WAIT` for a sign of a running broker.
             if takeover::is_running(store, other.incarnation, TAKEOVER_WAIT).await? {
                 return Err(ClaimError::Running(other.cluster_id.clone()));
             }
@@ -123,6 +130,7 @@ impl Claim {
         let incarnation = owners.as_ref().map_or(0, |owners| owners.highest).max(self.incarnation).saturating_add(1);
         let mut abandoned = incarnations(store).await?;
         abandoned.retain(|number| (self.incarnation + 1..incarnation).contains(number));
+        // The store has nothing of this cluster, so the records that are only in its former store would be lost.
         if !self.accept_loss && lineage.is_none() {
             return Err(ClaimError::Empty(store.url().to_owned()));
         }
@@ -132,18 +140,22 @@ impl Claim {
             // The running cluster finds that it is not the owner, and stops writing within the wait.
             store.put(Owner::NAME, Owner::new(NO_CLUSTER, incarnation).encode()).await?;
             tasks::sleep(TAKEOVER_WAIT).await;
-            // That cluster may have written until now. It stays stopped, and its own claim can continue it.
+            // That cluster may have written until now, so the search is repeated. If it fails, that cluster stays
+            // stopped until it claims the store itself.
             diverged = self.find_accepted(store, &abandoned).await?;
         }
+        // This moves the objects to where no broker and no restore reads them. Their leader epochs are higher than this
+        // cluster's, so their records would otherwise win.
         diverged.set_aside(store).await?;
 
-        // A cluster with another metadata log is not admitted by the copy.
-        // Without a lineage to copy, an empty one admits any metadata log. The brokers complete it.
+        // The new incarnation gets a copy of the lineage, so that it rejects a cluster with another metadata log.
+        // Without one to copy, an empty lineage admits any metadata log, and the brokers complete it.
         let lineage = lineage.unwrap_or_else(|| Lineage::new(None, std::iter::empty()));
         store.put(&Lineage::name(incarnation), lineage.of_cluster(&self.cluster_id).encode()).await?;
         self.copy_offsets(store, incarnation).await?;
 
-        // The owner comes last, because the brokers act on it at once.
+        // The owner comes last, because the brokers act on it at once. `is_claimed` makes them upload again, and
+        // `accepts_loss` lets them give up the remote segments that the store lacks.
         let owner = Owner::new(&self.cluster_id, incarnation);
         store.put(Owner::NAME, Owner { is_claimed: true, accepts_loss: self.accept_loss, ..owner }.encode()).await?;
         Ok(Claimed { incarnation, abandoned, lost: diverged.lost_offsets() })

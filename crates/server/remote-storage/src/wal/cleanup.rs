@@ -36,6 +36,7 @@ impl Wal {
             return Ok(());
         }
         let topics = self.delete_marked_topics().await;
+        // The second step runs even if the first has failed.
         let result = topics.and(self.delete_earlier_backups().await);
         // Try again later unless everything is done.
         self.needs_cleanup.fetch_or(!matches!(result, Ok(true)), Ordering::Relaxed);
@@ -56,15 +57,17 @@ impl Wal {
         Ok(())
     }
 
-    /// Deletes the backups of earlier incarnations.
+    /// Deletes the backups of earlier incarnations, and returns true once none is left.
     /// Returns false while they are needed, because this cluster has written no backup of its own.
     async fn delete_earlier_backups(&self) -> Result<bool, Failure> {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
+        // Incarnation 0 is the first, so there is no earlier one.
         if incarnation == 0 {
             return Ok(true);
         }
         let directory = objects::metadata(incarnation);
-        // Version 0 is the snapshot that the restore has written.
+        // This directory has the incarnation's metadata backups, as numbered versions. `newest` and `version` return
+        // object names. Version 0 is the snapshot that the restore has written, so it does not count.
         if objects::newest(&self.store, &directory)
             .await?
             .is_none_or(|newest| newest == objects::version(&directory, 0))
@@ -72,6 +75,7 @@ impl Wal {
             return Ok(false);
         }
         for earlier in 0..incarnation {
+            // These are all directories of that incarnation except the one with the records of diskless topics.
             for directory in objects::backup_directories(&self.store, earlier).await? {
                 self.delete_directory(&directory).await?;
             }

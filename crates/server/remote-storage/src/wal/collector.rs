@@ -31,8 +31,7 @@ const SLICE_BYTES: usize = 1 << 20;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// A section of an object, still without its reference.
-/// The reference is its position in the object.
+/// A section of an object, with its records. Its position in the object is not known yet.
 pub(super) struct Part {
     pub(super) partition: Arc<Partition>,
     pub(super) run: Run,
@@ -116,8 +115,8 @@ impl Collector {
         let uploads = self.wal.uploads();
         let clock = &self.wal.logs.clock;
         let began = clock.monotonic();
-        // `is_urgent` means that a high watermark waits for an upload. Appends from here on count towards the next
-        // object.
+        // `is_urgent` means that a high watermark waits for an upload. The uploader also starts the next object early
+        // if `waiting_bytes` fill one. Both are reset, so that appends from here on count towards the next object.
         let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
         uploads.waiting_bytes.store(0, Ordering::Relaxed);
 
@@ -132,8 +131,11 @@ impl Collector {
 
         let mut parts = Vec::new();
         for (partition, source) in sources {
+            // `add_parts` turns the slices into sections, and moves the partition's cursor past them.
             let added = source
                 .and_then(|source| source.map_or(Ok(()), |source| add_parts(&partition, &source, &slices, &mut parts)));
+            // A log that cannot be read must not stop the others, so its error is only recorded, for a report to
+            // operators.
             if let Err(error) = added {
                 let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
                 self.wal.watched.read_errors.lock().insert(partition.key(), cause);
@@ -146,12 +148,14 @@ impl Collector {
         uploads.is_urgent.fetch_or(is_full && was_urgent, Ordering::SeqCst);
         // The backlog of an unreadable log must not start one object after another.
         if is_full && !parts.is_empty() {
-            // With too many sections for one object, the next one counts as full, and starts at once.
+            // The object has reached its size if `left` is 0. Otherwise it has too many sections, so the next one
+            // counts as full, and starts at once.
             let waiting = if plan.left == 0 { self.queued_bytes() } else { self.object_bytes };
             uploads.waiting_bytes.store(waiting, Ordering::Relaxed);
         }
 
-        // Sections with the same followers are adjacent, so that each follower needs few ranges.
+        // Followers may download their sections from the object. Sections with the same replicas are adjacent, so that
+        // each follower needs few byte ranges.
         parts.sort_by_cached_key(|part| {
             let mut replicas = part.partition.as_leader(|leader| leader.view().replicas.clone()).unwrap_or_default();
             replicas.sort_unstable();
@@ -189,7 +193,7 @@ impl Collector {
 
     /// Adds slices from the partition's cursor on to the plan, until its log ends or the object is full.
     fn plan_partition(&self, partition: &Arc<Partition>, plan: &mut Plan) -> Planned {
-        // After a failed read it gets one batch, so that it takes no space from the others.
+        // After a failed read, the partition gets only one batch, so that it takes no space from the others.
         let has_failed = self.wal.watched.read_errors.lock().remove(&partition.key()).is_some();
         let Some((run, first)) = self.first_offset(partition)? else { return Ok(None) };
         let end_at = self.wal.logs.clock.monotonic();
@@ -243,7 +247,7 @@ impl Collector {
             partition.log().roll()?;
         }
 
-        // Tiering cannot pass an open transaction, so its segment is uploaded here.
+        // Tiering cannot pass an open transaction, so the upload goes back to the start of that transaction's segment.
         if first == awaits_tiering
             && let Some(open) = partition.producers().iter().filter_map(|producer| producer.transaction_start).min()
             && let Some(segment) = partition.log().segment_range(open).filter(|segment| segment.start < first)
@@ -313,7 +317,7 @@ fn add_parts(
     let first_part = parts.len();
     let mut first = source.template.first;
     for slice in &slices[source.slices.clone()] {
-        // The plan has followed headers that were not checked yet.
+        // The plan has followed batch headers that were not checked yet, so it may disagree with the checked batches.
         if slice.start != first {
             break;
         }
@@ -330,7 +334,7 @@ fn add_parts(
             let continues = parts[first_part..].last().is_some_and(|part| part.section.batch_epoch == span.epoch);
             let previous_epoch = if continues { None } else { Some(partition.epoch_before(first)?) };
             let fits = continues || parts.len() < MAX_SECTIONS;
-            // After all reads, because a log whose run has ended may have been truncated.
+            // The cursor moves after all reads, because a log whose run has ended may have been truncated.
             if span.next <= first || !fits || !advance(partition, &source.run, span.next) {
                 return Ok(());
             }

@@ -1,11 +1,12 @@
 //! Finds what restored clusters have added to a bucket, and sets it aside so that an earlier cluster can continue.
 //!
-//! A restore raises every leader epoch by more than a step, so a partition's first epoch in a restored cluster
-//! separates that cluster's records, and those of its successors, from the earlier ones.
+//! A restore raises every leader epoch by more than `RESTORED_EPOCH_STEP`, so a partition's first epoch in a restored
+//! cluster separates that cluster's records, and those of its successors, from the earlier ones.
 //!
-//! An *incarnation* is a number that rises with each restore or claim of the bucket. A *section* is one partition's
-//! batches in a WAL object. A *mark* has the epoch and the offsets of a partition's leader, and a *receipt* lists what
-//! one broker has uploaded.
+//! An *incarnation* is a number that rises with each restore or claim of the bucket. A *restore* creates a new cluster
+//! from the bucket, whereas a *claim* hands the bucket to an existing one. A *section* is one partition's batches in a
+//! WAL object. A *mark* has the epoch and the offsets of a partition's leader, and a *receipt* lists what one broker
+//! has uploaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,13 +25,14 @@ use super::receipts::{self, Receipts};
 use super::segments::read_manifest;
 use super::takeover;
 
-/// Ends the manifest of a segment that an abandoned incarnation has written.
+/// Is appended to the name of a manifest or a truncation marker that an abandoned incarnation has written.
 pub(super) const ABANDONED_SUFFIX: &str = ".abandoned";
 const WRITTEN: &str = "written by a restored cluster";
 const TRUNCATED: &str = "a mirror of a restored cluster has deleted the segments from here on";
 const COMPACTED: &str = "compacted by a restored cluster, so the keys that it wrote are missing";
 
 /// The content of `vltava/<incarnation>/epochs`. It outlives the metadata, which the next restored cluster deletes.
+/// It has each partition's first leader epoch, in the format of marks.
 pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
     let first = records.iter().filter_map(|record| {
         let MetadataRecord::Partition(partition) = record else { return None };
@@ -44,7 +46,8 @@ pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
 
 /// Did this incarnation begin with a restore, and not with a claim?
 pub(super) async fn is_restore(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
-    // Only a restore writes the first epochs, and a receipt without a broker.
+    // Only a restore writes the first epochs, and a receipt without a broker. `if_readable` turns a missing or
+    // corrupt object into `None`.
     Ok(if_readable(store.size(&objects::epochs(incarnation)).await)?.is_some()
         || if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some())
 }
@@ -66,29 +69,34 @@ pub(super) struct Diverged {
     topics: BTreeMap<Uuid, String>,
     /// For each partition, a leader epoch below which no restored cluster has led it.
     first_epochs: BTreeMap<Key, LeaderEpoch>,
-    /// Of the segments with records of their own. The records of their truncations are among them.
+    /// The objects to set aside: the manifests of the segments with their records, and their truncation markers.
     manifests: Vec<String>,
-    /// By partition and cause.
+    /// The offsets that are given up, by partition and cause.
     offsets: BTreeMap<(Key, &'static str), Range<Offset>>,
 }
 
 impl Diverged {
-    /// Collects the records that these incarnations have added.
-    /// `incarnations` are in ascending order.
+    /// Collects the offsets that restored clusters have added in these incarnations, and the objects that `set_aside`
+    /// must move. It only reads. `incarnations` are in ascending order.
     pub(super) async fn find(store: &Store, incarnations: &[u64]) -> Result<Diverged, StoreError> {
         let mut found = Diverged { incarnations: incarnations.to_vec(), ..Diverged::default() };
         let Some(&last) = incarnations.last() else { return Ok(found) };
+        // These are the receipts of all incarnations up to `last`.
         let receipts = Receipts::read(store, last).await?;
 
         // The ids of the clusters that began with a restore. Their later claims continue them.
         let mut restored = BTreeSet::new();
         for &incarnation in incarnations {
+            // The lineage object identifies the incarnation's cluster. It can be lost, and early releases stored no id
+            // in it.
             let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|lineage| lineage.cluster_id);
-            // The claim of an earlier cluster has lower epochs than the cluster that continues.
+            // Only the epochs of a restored cluster separate its records from the earlier ones. Another cluster that
+            // has claimed the bucket has lower epochs than the cluster that continues, so they would select too much.
             if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|id| restored.contains(id)) {
                 restored.extend(cluster_id);
                 found.read_epochs(store, incarnation, &receipts).await?;
             }
+            // This needs no first epoch, because each section has the leader epoch of its uploader.
             found.read_wal(store, incarnation).await?;
         }
 
@@ -97,6 +105,7 @@ impl Diverged {
             let Some(id) = objects::topic_id_in(&directory) else { continue };
             let topic = directory.strip_suffix(&format!("-{id}")).unwrap_or_default();
             found.topics.insert(id, topic.to_owned());
+            // Only the partitions that a restored cluster has had can have segments of its own.
             let epochs = found.first_epochs.range((id, 0)..=(id, i32::MAX));
             let epochs: Vec<(i32, LeaderEpoch)> = epochs.map(|(key, epoch)| (key.1, *epoch)).collect();
             for (number, epoch) in epochs {
@@ -137,6 +146,7 @@ impl Diverged {
         Ok(())
     }
 
+    /// Adds the records in this incarnation's WAL objects that a restored cluster has produced.
     async fn read_wal(&mut self, store: &Store, incarnation: u64) -> Result<(), StoreError> {
         for_each_section(store, incarnation, |section| {
             if self.is_own(&section) {
@@ -180,7 +190,8 @@ impl Diverged {
     }
 
     /// Whether a restored cluster has written this section's records itself.
-    /// A restored leader also uploads the old records again.
+    /// A restored leader also uploads the old records again. Those keep their earlier `batch_epoch`, whereas
+    /// `leader_epoch` is that of the uploader.
     fn is_own(&self, section: &Section) -> bool {
         let step_start = section.leader_epoch - section.leader_epoch % RESTORED_EPOCH_STEP;
         section.batch_epoch >= self.first_epochs.get(&section.key).map_or(step_start, |first| step_start.min(*first))
@@ -191,8 +202,8 @@ impl Diverged {
         let directory = id.directory();
         let mut compacted = Vec::new();
         for object in retried(|| store.list(&directory)).await? {
-            // Its epoch would void all that the continuing cluster writes to WAL objects.
-            // A `Cut` is an empty object that records a mirror's truncation.
+            // A `Cut` is an empty object that records a mirror's truncation. Its high epoch would void all that the
+            // continuing cluster writes to WAL objects, so it is set aside too.
             if let Some(cut) = Cut::parse(&object.name).filter(|cut| cut.leader_epoch >= first) {
                 self.add(id.key(), TRUNCATED, cut.offset..cut.offset.saturating_add(1));
                 self.manifests.push(object.name);
@@ -212,6 +223,8 @@ impl Diverged {
         }
 
         // A compaction that has seen the restored cluster's records may have removed older values in their favour.
+        // `cleaned_to` is the offset up to which a compaction has seen the keys. Such a segment is only reported, and
+        // not set aside.
         let own_start = self.offsets.get(&(id.key(), WRITTEN)).map_or(Offset::MAX, |offsets| offsets.start);
         for segment in compacted.iter().filter(|segment| segment.cleaned_to > own_start) {
             self.add(id.key(), COMPACTED, segment.start..segment.end);
@@ -241,7 +254,7 @@ impl Diverged {
     /// Moves the objects to where no broker and no restore reads them. Their leader epochs are higher than those of the
     /// cluster that continues, so their records would otherwise win. It can be repeated after an interruption.
     pub(super) async fn set_aside(&self, store: &Store) -> Result<(), StoreError> {
-        // First, because the other objects identify these.
+        // The manifests move first, because a repetition needs the epochs in the other objects to find them.
         for manifest in &self.manifests {
             rename(store, manifest, &format!("{manifest}{ABANDONED_SUFFIX}")).await?;
         }

@@ -15,8 +15,11 @@ use super::{Failure, Wal, is_tiered};
 /// The timestamp with which ListOffsets requests the end of a log.
 const LATEST: TimestampMs = -1;
 
-/// Caps an offset at its log's end, and restarts its retention. Returns false if its topic is gone.
-/// It also returns false for a tombstone and for other kinds of records. The caller drops all those.
+/// Lowers the offsets in a record of `__consumer_offsets` to the ends of their logs. `end_of` returns the restored
+/// log's end offset for a topic id and a partition number.
+///
+/// Returns whether the caller should keep the record. That is false for a committed offset whose topic is gone, for a
+/// tombstone, and for all records other than committed offsets and those of share groups.
 pub(super) fn cap(
     record: &mut GroupRecord,
     image: &ClusterImage,
@@ -24,13 +27,15 @@ pub(super) fn cap(
     now_ms: TimestampMs,
 ) -> bool {
     if let GroupRecord::Share(share) = record {
+        // A share group's record stays. `limit_offsets` lowers each start offset to the closure's result, and removes
+        // it if that is `None`, because the partition is gone.
         share.limit_offsets(|id, number| {
             image.topic_by_id(id)?.partitions.contains_key(&number).then(|| end_of((id, number)))
         });
         return true;
     }
     let GroupRecord::OffsetCommit { key, value: Some(value) } = record else { return false };
-    // A topic that was created again under the same name has another id. Older commits have no id.
+    // A topic that was created again under the same name has another id. Older commits have the id zero.
     let topic_id = image.topic_id(&key.topic).filter(|id| value.topic_id.is_zero() || *id == value.topic_id);
     let end = topic_id.map_or(0, |id| end_of((id, key.partition)));
     if value.offset >= end {
@@ -38,6 +43,7 @@ pub(super) fn cap(
         // The committed epoch is that of a record which the restored log may lack.
         value.leader_epoch = NO_EPOCH;
     }
+    // The retention counts from the commit time, so this keeps the offsets of an old backup from expiring at once.
     value.commit_timestamp = now_ms;
     topic_id.is_some()
 }
@@ -61,6 +67,7 @@ impl Wal {
     /// A rehearsal reads the running owner's offsets, and its logs end wherever the bucket did when they were rebuilt.
     /// So only their leaders know the ends.
     pub(super) async fn cap_for_rehearsal(&self, records: &mut Vec<GroupRecord>) -> Result<(), Failure> {
+        // `announced` returns the offset of the published metadata, and its image.
         let image = self.logs.cluster.announced().1;
         let now_ms = self.logs.clock.now_ms();
         let used = partitions_in(records, &image);
@@ -88,6 +95,7 @@ impl Wal {
         } else {
             let wanted =
                 list_offsets_request::Partition { partition_index: number, timestamp: LATEST, ..Default::default() };
+            // With a broker's id as the replica id, the response has the log end offset, not the high watermark.
             self.remote.list_offset(leader, self.logs.node, &topic.name, wanted).await.map(|found| found.offset)
         };
         end.map_err(|code| {

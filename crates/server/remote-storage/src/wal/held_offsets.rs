@@ -59,23 +59,28 @@ fn group_of(record: &GroupRecord) -> Option<&Str> {
 }
 
 impl Wal {
-    /// Waits for the uploads. A group whose uploads take longer gets the records of its last backup, and the error
-    /// names it.
-    /// `records` are those of partition `number` of `__consumer_offsets`. `Ok(Some(..))` is that error: the records can
-    /// still be written, but the backup must be repeated.
+    /// Prepares `records`, which are those of partition `number` of `__consumer_offsets`, for the backup in the object
+    /// store (the bucket). For each group, it waits until the bucket has what the group's topics have now.
+    ///
+    /// A group that misses the deadline is *held*: its records are replaced by those of its last backup. The result is
+    /// then `Ok(Some(..))` with an error that names such a group. The records can still be written, but the backup must
+    /// be repeated. `Err` means that the last backup could not be read.
     pub(super) async fn hold_offsets(
         &self,
         number: i32,
         records: &mut Vec<GroupRecord>,
         deadline: Instant,
     ) -> Result<Option<Failure>, Failure> {
+        // `announced` returns the offset and the image of the last published metadata.
         let image = self.logs.cluster.announced().1;
         let ids: BTreeSet<Str> = records.iter().filter_map(group_of).cloned().collect();
         let mut held = BTreeSet::new();
         let mut failure = None;
 
         for id in ids {
-            // Only a diskless topic uploads its newest records. Every topic has a partition 0.
+            // These are the group's changelogs, repartition topics and dead letter topic. Only a diskless topic uploads
+            // its newest records, so a wait for any other would not end. `is_diskless` takes a partition, and every
+            // topic has a partition 0.
             let names = topics_of_group(&image, &id);
             let topics =
                 names.iter().filter_map(|name| image.topic(name)).filter(|topic| is_diskless(&image, (topic.id, 0)));
@@ -93,9 +98,12 @@ impl Wal {
 
         if !held.is_empty() {
             let is_held = |record: &GroupRecord| group_of(record).is_some_and(|id| held.contains(id));
-            // The incarnation, which rises with each restore or claim of the bucket, selects this cluster's backup.
+            // The backup's objects are named after the incarnation, a number that rises whenever a cluster is restored
+            // from the bucket or claims it. The call fails unless this cluster was seen to own the bucket within the
+            // last `OWNER_LEASE`.
             let stored = objects::read_offsets(&self.store, self.incarnation(OWNER_LEASE).await?, number).await?;
-            // Without any start offsets, a share group would skip its backlog.
+            // A share group without an earlier backup keeps its new records. Without any start offsets, it would skip
+            // its backlog.
             let known: BTreeSet<Str> = stored.iter().filter_map(group_of).cloned().collect();
             let is_new_share =
                 |record: &GroupRecord| matches!(record, GroupRecord::Share(share) if !known.contains(share.group_id()));
@@ -139,6 +147,7 @@ impl Wal {
         }
         let mut wanted =
             list_offsets_request::Partition { partition_index: *number, timestamp: LATEST, ..Default::default() };
+        // This tagged field makes a Vltava leader of a diskless topic add its last stable offset and its stored end.
         wanted.set_wants_stored_end(true);
         let found = self.remote.list_offset(leader, self.logs.node, topic, wanted).await.ok()?;
         if !found.has_stored_end() {

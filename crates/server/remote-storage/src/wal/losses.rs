@@ -50,8 +50,9 @@ pub struct ReportedLosses {
     pub is_complete: bool,
 }
 
-/// Waits for the reports of the claim that started this incarnation, for as long as more arrive.
-/// The incarnation is a number that rises with each claim or restore of the store.
+/// Waits for the reports of the claim that started this incarnation. It returns an incomplete result once
+/// `REPORT_TIMEOUT` passes without a new one. A claim hands the store to an existing cluster, and the incarnation is a
+/// number that rises with each claim or restore of the store.
 pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<ReportedLosses, StoreError> {
     let mut found = ReportedLosses::default();
     let mut deadline = tasks::now() + REPORT_TIMEOUT;
@@ -65,7 +66,8 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
     };
 
     let mut awaited = Vec::new();
-    // Every topic has a partition 0.
+    // Only topics with `remote.storage.enable` or `diskless.enable` report. `is_tiered` takes a partition, and every
+    // topic has a partition 0.
     for topic in image.topics().filter(|topic| is_tiered(&image, (topic.id, 0))) {
         awaited.extend(topic.partitions.keys().map(|number| PartitionId::new(&topic.name, topic.id, *number)));
     }
@@ -87,6 +89,7 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
         }
     }
 
+    // `shared_sort_by` sorts as `sort_by` does, but all types share its machine code.
     found.lost.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     found.is_complete = awaited.is_empty();
     Ok(found)
@@ -99,7 +102,8 @@ async fn read_report(
     id: &PartitionId,
     incarnation: u64,
 ) -> Result<Option<Vec<LostOffsets>>, StoreError> {
-    // The leader writes this empty marker after its report, and writes no report if nothing is lost.
+    // The leader writes this empty marker after its report, and writes no report if nothing is lost. `if_readable`
+    // gives `None` for a missing or corrupt object.
     let marker = claim_report::marker(id, incarnation);
     if if_readable(retried(|| store.get(&marker, 0)).await)?.is_none() {
         return Ok(None);

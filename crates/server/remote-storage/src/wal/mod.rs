@@ -9,7 +9,8 @@
 //!
 //! A *WAL object* has the newest records of the diskless partitions that one broker leads. A *mark* has a leader's
 //! epoch, log start offset and tiered offset, and a *receipt* lists what one broker has uploaded. The *incarnation* of
-//! the bucket's owner rises with each restore and each `vltava store claim`.
+//! the bucket's owner rises with each restore and each `vltava store claim`. In a *rebuild*, an elected replica reads
+//! the records that it lacks from the bucket.
 
 mod backup;
 mod claim;
@@ -156,15 +157,15 @@ impl Wal {
         disk: &Disk,
         memory: &Account,
         background: TaskGroup,
-    ) -> Wal {
+    ) -> std::io::Result<Wal> {
         // Uploads and downloads get a quarter each. The copies of remote segments use the other half.
         let memory_limit = remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4;
-        Wal {
+        Ok(Wal {
             store: remote.store.clone(),
             logs: remote.logs.clone(),
             upload_memory: memory.child("store_uploads", memory_limit),
             downloads: Arc::new(Downloads::new(remote.store.clone(), memory.child("store_downloads", memory_limit))),
-            rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
+            rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings)?,
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),
             receipt: receipts::OwnReceipt::default(),
@@ -174,7 +175,7 @@ impl Wal {
             remote,
             groups,
             background,
-        }
+        })
     }
 
     /// Starts the tasks of a broker that has joined its cluster.
@@ -186,11 +187,14 @@ impl Wal {
             return;
         }
 
+        // The list lets a replica that was empty in the ISR lead while the store is down.
         self.background.spawn(self.clone().keep_empty_replicas_listed());
         uploader::start(self);
+        // `watch` checks the owner and the backup, also while the broker writes nothing.
         watch::start(self);
         self.background.spawn(self.clone().keep_metadata_backed_up());
         self.background.spawn(self.clone().keep_offsets_backed_up());
+        // This reports the topics with application state, such as Streams changelogs, that the backup lacks.
         self.background.spawn(self.clone().watch_state_topics());
         self.background.spawn(self.clone().keep_marks_backed_up());
         self.background.spawn(self.clone().keep_receipt_written());
@@ -204,6 +208,7 @@ impl Wal {
             return false;
         }
 
+        // `set` has the topic's own configs, and `layers` the broker's dynamic and static defaults.
         let live = LiveConfig::of(&image, self.logs.node);
         let set = set_for(&image, &ConfigResource::topic(topic.clone()));
         let layers = live.layers(&self.logs.settings);
@@ -271,7 +276,7 @@ impl Wal {
         if before > Some(owner.incarnation) {
             return Err(RemoteError::Outdated);
         }
-        // Under the lock, so that no upload is acknowledged in the new incarnation before this.
+        // The claim is adopted under the lock, so that no upload is acknowledged in the new incarnation before that.
         if owner.is_claimed && before != Some(owner.incarnation) {
             self.adopt_claim(before.is_some());
         }
@@ -287,10 +292,12 @@ impl Wal {
             Tiered::of(partition).state().changed.notify_one();
             if has_uploaded {
                 let bytes = partition.log().size();
+                // The uploads start again, after a new backup of the metadata.
                 Diskless::of(partition).update(|state, log| state.forget_uploads(log, bytes));
             }
         }
         if has_uploaded {
+            // The next receipt must not list the earlier uploads, and `is_claimed` has the backup written again.
             self.receipt.forget_backups();
             self.uploads().stored_logs.lock().clear();
             self.needs_cleanup.store(true, Ordering::Relaxed);
@@ -306,7 +313,7 @@ impl Wal {
         self.background.blocking(work).await.map_err(|_| Failure::Local("the broker is stopping".to_owned()))?
     }
 
-    /// Writes the metrics to the page. `partitions` are the broker's replicas.
+    /// Writes the metrics, all without labels, to the Prometheus page. `partitions` are the broker's replicas.
     pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
         let counters = [
             ("vltava_diskless_uploaded_objects_total", &self.counts.objects),
@@ -321,13 +328,16 @@ impl Wal {
             page.counter(name, &[], counter.value());
         }
 
+        // `total` prints a counter with a fractional value.
         let serial = Duration::from_nanos(self.counts.serial_nanos.value());
         page.total("vltava_diskless_upload_serial_seconds_total", &[], serial.as_secs_f64());
+        // A partition's lag is how long its oldest record has waited for its upload. It is `None` if none waits.
         let lag =
             partitions.iter().filter_map(|partition| Diskless::of(partition).upload_lag()).max().unwrap_or_default();
         page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
 
-        // A leader has no stored end while its disk has records that only the copy of closed segments will upload.
+        // `stored_end` is the offset below which the leader knows all records to be in the bucket. It is `None` while
+        // the disk has older records that get there only when tiering copies their closed segments.
         let incomplete = partitions.iter().filter(|partition| {
             Diskless::of(partition).is_on() && partition.is_leader() && Diskless::of(partition).stored_end().is_none()
         });

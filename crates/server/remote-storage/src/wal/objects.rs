@@ -173,7 +173,7 @@ async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Di
         match Directory::decode(object, size, &store.get_range(&name, size - length..size).await?) {
             // The directory is longer than the part that was read.
             Err(WalError::Incomplete(needed)) if needed <= MAX_DIRECTORY_BYTES => length = needed as u64,
-            // Skipping it as corrupt would drop its records.
+            // The object has an unknown format version. Skipping it as corrupt would drop its records.
             Err(error @ WalError::Version(_)) => {
                 return Err(StoreError::new(ErrorKind::Unavailable, format!("{name}: {error}")));
             }
@@ -184,11 +184,11 @@ async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Di
 
 /// Downloads one section, with retries.
 pub(super) async fn read_section(downloads: &Downloads, reference: Reference) -> Result<Bytes, StoreError> {
-    // The second value is the permit for the download's memory, which is released at once.
+    // `sections` returns the results, and the permit for their memory, which is dropped at once.
     retried(|| async { downloads.sections(&[reference]).await.0.remove(0) }).await
 }
 
-/// Reads the directories of these objects at once.
+/// Reads the directories of these objects concurrently.
 pub(super) async fn read_directories(store: &Store, objects: &[(ObjectId, u64)]) -> Vec<Result<Directory, StoreError>> {
     let reads: Vec<_> = objects.iter().map(|&(id, size)| retried(move || read_directory(store, id, size))).collect();
     tasks::join_all(reads).await
@@ -217,7 +217,9 @@ pub(super) async fn read_all_marks(store: &Store, latest: u64) -> Result<(Marks,
     Ok((all, unreadable))
 }
 
-/// The first batch of a partition of `__consumer_offsets`. It is one batch, so that a crash leaves all offsets or none.
+/// Encodes the offsets of one partition of `__consumer_offsets`, as a backup or as the start of a rebuilt log. They
+/// form one batch, so that a crash leaves all offsets or none.
+/// `epoch` is the leader epoch for the batch's header.
 pub(super) fn encode_offsets(
     records: &[GroupRecord],
     epoch: LeaderEpoch,
@@ -225,10 +227,12 @@ pub(super) fn encode_offsets(
 ) -> Result<Bytes, String> {
     let base_offset = 0;
     let mut builder = BatchBuilder::new(base_offset).leader_epoch(epoch);
-    // The tombstone tells a backup without offsets from a truncated one. It also keeps a rebuilt log from being empty,
-    // so that its next leader does not need the store.
+    // Without records, the batch gets a tombstone for an empty key, which deletes nothing. It tells a backup without
+    // offsets from a truncated one. It also keeps a rebuilt log from being empty, so that its next leader does not need
+    // the store.
     let tombstone = GroupRecord::OffsetCommit { key: Default::default(), value: None };
     for record in records.iter().chain(records.is_empty().then_some(&tombstone)) {
+        // `to_bytes` gives `None` only for the end of a transaction, and a backup has no such record.
         let (key, value) = record.to_bytes().map_err(|error| error.to_string())?.unwrap_or_default();
         builder.append(now_ms, Some(&key), value.as_deref(), &[]);
     }
@@ -242,6 +246,7 @@ fn decode_offsets(bytes: &Bytes) -> Result<Vec<GroupRecord>, Box<dyn std::error:
         batch.check_crc()?;
         for record in Records::new(&bytes.slice_ref(batch.bytes()))? {
             let record = record?;
+            // The batch is not transactional, so the records have no producer.
             all.push(GroupRecord::from_bytes(record.key.unwrap_or_default(), record.value, None)?);
         }
     }

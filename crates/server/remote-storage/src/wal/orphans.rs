@@ -52,22 +52,27 @@ fn earlier_backup(name: &str, incarnation: u64) -> Option<&'static str> {
     (number.parse::<u64>().ok()? < incarnation && directory != "wal").then_some("backup of an earlier cluster")
 }
 
-/// The reason if no readable segment needs this object. `names` are all objects in the store.
+/// The reason if no readable segment needs this object. `None` if one does, or if the object is no part of a segment.
+/// `names` are all objects in the store.
 fn unused_segment(name: &str, names: &BTreeSet<&str>, image: &ClusterImage) -> Option<&'static str> {
+    // The checks of a store write their test objects under this prefix, and normally delete them.
     if name.starts_with("vltava-check-") {
         return Some("left by store check");
     }
-    // Other objects, such as those of tables, are not the brokers'.
-    // A segment's name starts with `<topic>-<topic id>/<partition>/`.
+    // A segment's name starts with `<topic>-<topic id>/<partition>/`, which gives the key of its partition. Other
+    // objects, such as those of tables, are not the brokers'.
     let mut parts = name.split('/');
     let key = (objects::topic_id_in(parts.next()?)?, parts.next()?.parse().ok()?);
     if !is_tiered(image, key) {
         return Some("its topic is deleted or not tiered");
     }
+    // The brokers find a segment by its manifest, so renaming that hides the segment. This is done for the segments of
+    // an abandoned restore, and for corrupt ones.
     if name.ends_with(ABANDONED_SUFFIX) || name.ends_with(".corrupt") {
         return Some("manifest that was set aside");
     }
 
+    // A readable segment has all three objects.
     let suffixes = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX];
     let path = suffixes.into_iter().find_map(|suffix| name.strip_suffix(suffix))?;
     suffixes.iter().any(|suffix| !names.contains(format!("{path}{suffix}").as_str())).then_some("incomplete segment")

@@ -37,11 +37,12 @@ impl PutWindow {
         Put { began: now, in_flight: self.in_flight }
     }
 
-    /// This upload and all earlier ones have finished.
+    /// Adjusts the window to an upload's duration. The caller calls this once all earlier uploads have finished too, so
+    /// the duration includes the wait for them.
     pub(super) fn finish(&mut self, put: Put, now: Instant) {
         self.in_flight -= 1;
 
-        // The window at most doubles in each round trip.
+        // A shorter time counts as half of `TARGET`, so the window at most doubles in each round trip.
         let elapsed = now.saturating_duration_since(put.began).max(TARGET / 2);
         // The number of uploads that would take `TARGET` at this upload's rate.
         let measured = (put.in_flight as u128 * TARGET.as_micros() / elapsed.as_micros()) as usize;

@@ -25,6 +25,7 @@ pub(super) fn name(incarnation: u64, broker: NodeId) -> String {
     format!("{DIRECTORY}/{incarnation}-{broker}")
 }
 
+/// Returns `None` if the object is missing or corrupt.
 async fn read(store: &Store, name: &str) -> Result<Option<Receipt>, StoreError> {
     objects::if_readable(objects::read(store, name, MAX_BACKUP_BYTES, |bytes| Receipt::decode(bytes)).await)
 }
@@ -59,7 +60,7 @@ impl Receipts {
         Ok(found)
     }
 
-    /// What the latest leader has stored.
+    /// What the partition's latest leader has stored, according to all receipts.
     pub(super) fn log(&self, key: Key) -> Option<StoredLog> {
         self.all.iter().filter_map(|(.., receipt)| receipt.logs.get(&key).copied()).max()
     }
@@ -69,7 +70,7 @@ impl Receipts {
 pub(super) struct OwnReceipt {
     /// The backups of this process.
     backups: Mutex<Receipt>,
-    /// With the object's name. The lock is held during the next upload.
+    /// The receipt that the bucket has, with the object's name. The lock is held during the next upload.
     uploaded: tokio::sync::Mutex<Option<(String, Receipt)>>,
 }
 
@@ -102,17 +103,18 @@ impl Wal {
         }
     }
 
-    /// Compares the receipt with its object again.
+    /// Makes the background task read the stored receipt again, and write it if it differs.
     pub(super) async fn renew_receipt(&self) {
         *self.receipt.uploaded.lock().await = None;
         self.uploads().stored.notify_one();
     }
 
-    /// Writes this broker's receipt if it has changed.
-    /// It keeps the entries of earlier processes and leader epochs, because no successor may have replaced them.
+    /// Writes this broker's receipt if it has changed. It keeps the entries of earlier processes and leader epochs,
+    /// because a newer entry for the same partition may not exist yet.
     pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
         let mut uploaded = self.receipt.uploaded.lock().await;
-        // Any earlier check of the bucket's owner suffices for the name.
+        // `incarnation` checks that the cluster owns the bucket, unless the last check is younger than its argument.
+        // Any age suffices for the name.
         let name = name(self.incarnation(Duration::MAX).await?, self.logs.node);
         let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, receipt)) => receipt,
@@ -122,17 +124,22 @@ impl Wal {
         let now_ms = self.logs.clock.now_ms();
         let mut receipt = stored.clone();
         let backups = self.receipt.backups();
+        // The backups of this process are merged into the stored entries: the offset of the newest metadata backup,
+        // whether the marks have a backup, and the leader epoch of the backup of each partition of
+        // `__consumer_offsets`.
         receipt.metadata_offset = receipt.metadata_offset.max(backups.metadata_offset);
         receipt.has_marks |= backups.has_marks;
         receipt.offsets.extend(backups.offsets);
 
-        // Update each leader's entry in `stored_logs` with the end of its remote segments.
+        // `stored_logs` has the offsets that the bucket holds of each partition that this broker has led. `note_stored`
+        // updates an entry with the end of the WAL uploads or of the remote segments, whichever is higher.
         for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
             if let Some(epoch) = partition.as_leader(|leader| leader.epoch()) {
                 Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
             }
         }
 
+        // This is the latest published metadata, without its offset.
         let image = self.logs.cluster.announced().1;
         let logs = &self.uploads().stored_logs;
         // The entries of partitions that are deleted or no longer tiered are dropped.
@@ -141,6 +148,8 @@ impl Wal {
         receipt.logs.retain(|key, _| is_tiered(&image, *key));
 
         if receipt != stored {
+            // The receipt covers the uploads that had finished by `now_ms`, which was read before the entries. It is
+            // set after the comparison, so that the time alone causes no write.
             receipt.time_ms = Some(now_ms);
             // A write needs a recent check that the cluster still owns the bucket.
             self.incarnation(OWNER_LEASE).await?;

@@ -34,15 +34,16 @@ pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest,
     Ok((manifest, sections))
 }
 
-/// Downloads a segment. Returns the name of its object that is corrupt.
+/// Downloads and checks a segment. Returns the name of its corrupt object, if it has one.
 pub(super) async fn verify(store: &Store, path: String) -> Result<Option<String>, StoreError> {
     let (suffix, result) = match read_indexes(store, &path).await {
         Ok((manifest, _)) => (LOG_SUFFIX, LogReader::new(store, &path, &manifest).verify().await),
+        // A corrupt manifest is reported under the name of the indexes too.
         Err(error) => (INDEXES_SUFFIX, Err(error)),
     };
     match result {
         Err(error) if error.kind() == ErrorKind::Corrupt => Ok(Some(path + suffix)),
-        // A cluster that still runs has deleted a missing one.
+        // A missing object is no corruption: a cluster that still runs has deleted it.
         result => objects::if_readable(result).map(|_| None),
     }
 }
@@ -130,6 +131,7 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
         // Aiven's plug-in may be able to read its own manifest, such as an encrypted one.
         // Only Vltava's manifests have `chunkCrcs`. The closing brace shows that this one is not merely truncated.
         let is_foreign = content.ends_with(b"}") && !String::from_utf8_lossy(&content).contains("chunkCrcs");
+        // Such a manifest stays in place if it is itself the unreadable object.
         if object == name && is_foreign {
             return Ok(());
         }
@@ -142,8 +144,10 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
 pub(super) type Filler = [(String, Bytes); 3];
 
 /// Builds a segment for a gap, which has only the abort markers of the transactions that may have ended there.
-/// `None` if the gap is not between two segments, or cannot be filled. Adds the transactions that get no marker.
-/// Each is a producer id with the offsets that its transaction spans.
+/// `None` if the gap is not between two segments, or cannot be filled.
+///
+/// A transaction gets no marker if the gap has no free offset for one. It is then added to `all_unmarked`, as its
+/// producer id and the offsets that it spans, and the caller must remove its records.
 pub(super) async fn filler(
     store: &Store,
     partition: &PartitionId,
@@ -162,10 +166,12 @@ pub(super) async fn filler(
 
     let earlier = objects::if_readable(read_indexes(store, &before.path(partition)).await)?;
     let later = objects::if_readable(read_indexes(store, &after.path(partition)).await)?;
+    // The markers follow from the producer snapshots on both sides of the gap. Unreadable indexes give no filler.
     let content = earlier.zip(later).and_then(|((_, earlier), (_, later))| {
         GapFiller::new(gap.clone(), &earlier, (&later, after.end), before.max_timestamp)
     });
 
+    // `history` has the log's leader epochs up to the end of the gap.
     let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
     all_unmarked.extend(unmarked);
     let [one, other] = [before, after].map(|segment| u128::from_be_bytes(segment.id.to_bytes()));

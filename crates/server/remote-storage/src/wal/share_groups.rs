@@ -24,7 +24,8 @@ impl Wal {
         for (id, group) in &groups {
             match tasks::timeout(READ_TIMEOUT, self.groups.start_offsets(id, group)).await {
                 Some(Ok(offsets)) => records.extend(group.backup_records(id, &offsets)),
-                // Older start offsets only repeat records, but a group without any would skip its backlog.
+                // After an error or a timeout, all share groups keep their last backup. Older start offsets only repeat
+                // records, but a group without any would skip its backlog.
                 _ => return self.stored_share_records(number).await.map(Some),
             }
         }
@@ -40,9 +41,9 @@ impl Wal {
         Ok(records)
     }
 
-    /// Waits for the interval, or until share groups have other partitions than `known`. Until its first backup, a
-    /// share group would be restored at the end of the log.
-    /// `known` is the number of those partitions, which this function updates.
+    /// Waits until the next backup of offsets is due: after `interval`, or soon after the number of share partitions
+    /// has changed. A new one must be saved early, because until then it would be restored at the end of the log.
+    /// `known` is that number at the last check, and this function updates it.
     pub(super) async fn next_offsets_backup(&self, interval: Duration, known: &mut usize) {
         let changed = async {
             loop {
@@ -52,7 +53,7 @@ impl Wal {
                     break;
                 }
             }
-            // The leaders choose the first start offsets when the members fetch.
+            // The leaders choose the first start offsets when the members fetch, so the backup waits for that.
             tasks::sleep(CHECK_INTERVAL).await;
         };
         tasks::timeout(interval, changed).await;

@@ -42,7 +42,7 @@ impl Wal {
 }
 
 /// A condition for each state topic about whose backup the operator has not decided.
-/// Only the topics that their names and configs identify. A leader's survey finds those that only their records do.
+/// It covers the topics that their names and configs identify. Leaders report those that only their records do.
 fn unprotected(image: &ClusterImage) -> Vec<Condition> {
     let topics = StateTopic::all(image).filter(|(name, _, configs)| StateTopic::is_unprotected(image, name, configs));
     topics.map(|(name, kind, _)| STATE_NOT_BACKED_UP.because(kind.risk()).topic(name)).collect()
@@ -77,12 +77,14 @@ fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
     names.into_iter().take(MAX_NAMED_TOPICS).map(|name| TOPIC_NOT_BACKED_UP.because(&cause).topic(name)).collect()
 }
 
-/// What a restore of this metadata does not bring back, with the effect on applications.
+/// The lines of a restore's report: what does not come back, with the effect on applications. A restore rebuilds a
+/// cluster from its backup in the object store, whose metadata is `image`.
 /// `share_offsets` is the number of share groups' start offsets in the backup.
 pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<String> {
     // The kinds of state that every restore loses.
     let mut lines = StateKind::losses(|kind| kind.restore);
-    // An earlier release has written the backup, or the groups are newer than it.
+    // The cluster had share groups, but the backup has none of their offsets. Either an earlier release has written
+    // it, or the groups are newer than it.
     if share_offsets == 0 && image.topic(types::SHARE_GROUP_STATE).is_some() {
         lines.push(
             "share groups: they skip their backlog if share.auto.offset.reset is latest; before their members start, run \
@@ -91,6 +93,8 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
         );
     }
 
+    // Of a state topic that is not diskless, the backup has only the uploaded segments if it is tiered, and otherwise
+    // nothing. A diskless one comes back, but need not match the offsets or the topics that belong to it.
     for (name, kind, _) in StateTopic::all(image) {
         if !is_enabled(image, name, "diskless.enable") {
             let is_tiered = is_enabled(image, name, "remote.storage.enable");

@@ -78,6 +78,7 @@ impl Survey {
 
         all.shared_sort_by_key(|(_, segment)| std::cmp::Reverse(segment.max_timestamp));
         let count = all.len();
+        // This keeps each segment that still fits, and subtracts its size.
         all.retain(|(_, segment)| bytes.checked_sub(segment.size.into()).map(|left| *bytes = left).is_some());
 
         for some in all.chunks(MAX_REQUESTS_IN_FLIGHT) {
@@ -85,6 +86,7 @@ impl Survey {
             let checks: Vec<_> = paths.map(|path| segments::verify(store, path)).collect();
             let results = tasks::join_all(checks).await;
             for ((index, segment), result) in some.iter().zip(results) {
+                // The result is the name of the segment's corrupt object, if it has one.
                 let Some(name) = result? else { continue };
                 let inventory = &mut self.partitions[*index];
                 inventory.segments.retain(|other| other.id != segment.id);
@@ -123,7 +125,7 @@ impl Survey {
                 match if body.is_ok() { body } else { objects::read_section(downloads, *reference).await } {
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
                         self.unreadable.push(reference.object.to_string());
-                        // The emptied section still records the high watermark.
+                        // The section is emptied instead of removed, because it still records the high watermark.
                         let all = self.partitions.iter_mut().flat_map(|partition| &mut partition.sections);
                         for section in all.filter(|section| section.reference == *reference) {
                             section.next = section.first;
@@ -139,7 +141,8 @@ impl Survey {
     }
 }
 
-/// Surveys as many of the first partitions as fit into `max_bytes`, and at least one.
+/// Surveys as many of the first partitions of `wanted` as fit, and at least one. `max_bytes` limits the memory of their
+/// lists of sections. It reads the objects of all incarnations up to `incarnation`.
 pub(super) async fn survey(
     store: &Store,
     incarnation: u64,
@@ -151,11 +154,14 @@ pub(super) async fn survey(
     let mut count = 0;
 
     let receipts = Receipts::read(store, incarnation).await?;
+    // The WAL (write-ahead log) has the records that are not tiered yet, which means not in a remote segment.
+    // `objects::wal` is the path of one incarnation's WAL objects.
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
     // These marks only decide which sections to drop for lack of memory, which `is_tight` records. The result uses
-    // those that are read after the directories.
+    // those that are read after the directories, and that read also reports the corrupt ones.
     let earlier_marks = objects::read_all_marks(store, incarnation).await?.0;
     let mut is_tight = false;
+    // A mark supersedes a section whose records are tiered, deleted or truncated.
     let is_untiered = |section: &Section| {
         !earlier_marks.get(&section.key).is_some_and(|mark| mark.supersedes(section.leader_epoch, section.next))
     };
@@ -166,6 +172,7 @@ pub(super) async fn survey(
             if directory.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
                 survey.unreadable.push(id.to_string());
             }
+            // A corrupt object is skipped, and so is one that a sweeper has deleted since the listing.
             let Some(directory) = objects::if_readable(directory)? else { continue };
             for section in directory.sections {
                 let seen = survey.last_seen.entry(section.key).or_default();
@@ -177,7 +184,7 @@ pub(super) async fn survey(
             }
         }
 
-        // Tiered sections only stand in for a missing segment, so they go first.
+        // When the memory first runs out, the tiered sections are dropped: they only stand in for a missing segment.
         if count * size_of::<Section>() > max_bytes && !std::mem::replace(&mut is_tight, true) {
             for found in sections.values_mut() {
                 found.retain(is_untiered);
@@ -195,6 +202,7 @@ pub(super) async fn survey(
 
     let (marks, corrupt) = objects::read_all_marks(store, incarnation).await?;
     survey.unreadable.extend(corrupt);
+    // A partition may have no mark and no entry in a receipt. Its segments are added below.
     survey.partitions.extend(wanted.iter().map(|id| Inventory {
         id: id.clone(),
         segments: Vec::new(),
@@ -263,6 +271,7 @@ async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
                 .iter()
                 .any(|gap| gap.start > plan.offsets.start && (segment.end == gap.start || segment.start == gap.end))
         };
+        // `last_segment` is an index into `segments`.
         let needed: Vec<_> = plan
             .last_segment
             .into_iter()

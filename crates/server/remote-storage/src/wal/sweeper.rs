@@ -1,5 +1,8 @@
 //! Deletes the WAL objects whose sections are all tiered, deleted or truncated.
 //!
+//! A *WAL object*, in the bucket of an object store, has the newest records of the diskless partitions that one broker
+//! leads. In a *rebuild*, an elected replica reads the records that it lacks from the bucket.
+//!
 //! The sweeper decides by the marks in the bucket, which a rebuild reads too. Each broker sweeps its own objects, and
 //! the first active one also those of absent brokers and earlier incarnations.
 //!
@@ -28,6 +31,7 @@ const REMEMBERED_BYTES: usize = 128;
 /// A section that keeps its object. The directory is read again only when this section is no longer needed.
 #[derive(Clone, Copy)]
 struct Needed {
+    /// The topic id and the partition.
     key: Key,
     leader_epoch: LeaderEpoch,
     /// The offset after the section's last record.
@@ -59,6 +63,8 @@ impl Wal {
             let state = Some((self.counts.objects.value(), self.logs.cluster.image().brokers().clone()));
             let swept = if idle_at == state { Ok(0) } else { self.sweep(&mut remembered).await };
             idle_at = state.filter(|_| matches!(swept, Ok(0)));
+            // `clean_up` deletes what a restore has left in the bucket: the objects of deleted topics, and the backups
+            // of earlier incarnations. It runs even if the sweep has failed.
             pause = match self.clean_up().await.and(swept) {
                 Ok(_) => {
                     retry.succeeded();
@@ -113,15 +119,18 @@ impl Wal {
         .await
     }
 
-    /// Deletes the WAL objects that no partition needs any more.
-    /// Returns the number of objects that it has found.
-    /// `remembered` has one needed section of each object that stays, which spares reading its directory again.
+    /// Deletes the WAL objects that no partition needs any more, and returns the number of objects that it has found.
+    /// `remembered` has one needed section of each object that stays, as far as its memory limit allows. That spares
+    /// reading its directory again. A failed roll or deletion does not end the sweep, and is returned at its end.
     async fn sweep(&self, remembered: &mut BTreeMap<ObjectId, Needed>) -> Result<usize, Failure> {
         let store = &self.store;
         let node = self.logs.node;
         let incarnation = self.incarnation(OWNER_LEASE).await?;
+        // `offset` is the offset in the metadata log that `image` has reached.
         let (offset, image) = self.logs.cluster.announced();
 
+        // Unlike an object's directory, these are prefixes in the bucket. Each incarnation has one, with one for each
+        // broker below it.
         let mut directories = vec![format!("{}/{node}", objects::wal(incarnation))];
         if first_active_broker(&image) == Some(node) {
             let brokers = store.list_directories(&objects::wal(incarnation)).await?;
@@ -145,31 +154,34 @@ impl Wal {
             return Ok(0);
         }
 
-        // A rebuild writes its `keep` object before its first mark.
-        // So the marks are read first. A `keep` object protects the sections of earlier leader epochs after a loss of
-        // records.
+        // After a loss of records, a rebuild writes a `keep` object, which protects a partition's sections below a
+        // leader epoch. It does so before its first mark, so reading the marks first cannot miss the protection. `.0`
+        // drops the names of the corrupt marks.
         let marks = objects::read_all_marks(store, incarnation).await?.0;
         let kept = objects::list_kept(store).await?;
-        // The topic is deleted or no longer tiered. That is certain only if this broker's metadata is as new as the
-        // object.
+        // Whether the section's topic is deleted or no longer tiered. That is certain only if this broker's metadata is
+        // as new as the object, because the topic may otherwise just be unknown here.
         let is_dropped = |id: &ObjectId, needed: &Needed| {
             (id.incarnation < incarnation || needed.metadata_offset <= offset) && !is_tiered(&image, needed.key)
         };
+        // A mark supersedes a section whose records are tiered, deleted or truncated.
         let is_needed = |id: &ObjectId, needed: &Needed| {
             let is_dropped = is_dropped(id, needed);
             let is_kept = kept.iter().any(|(key, epoch)| *key == needed.key && needed.leader_epoch < *epoch);
-            // A canary is a deliberate bug that only tests turn on.
+            // A canary is a deliberate bug that only tests turn on. Without it, `next` is unchanged.
             let next = needed.next - Offset::from(canary::planted("sweeps-untiered-records"));
             is_kept
                 || !(is_dropped
                     || marks.get(&needed.key).is_some_and(|mark| mark.supersedes(needed.leader_epoch, next)))
         };
 
+        // Only the objects without a remembered section that is still needed have their directories read.
         remembered.retain(|id, needed| {
             is_needed(id, needed) && listed.binary_search_by_key(id, |(listed, _)| *listed).is_ok()
         });
         listed.retain(|(id, _)| !remembered.contains_key(id));
-        // The remembered objects may take half as much memory as the downloads.
+        // The remembered objects may take half of the memory limit for downloads of WAL objects. Those that do not fit
+        // have their directories read in each sweep.
         let capacity = self.downloads.budget.limit() / 2 / REMEMBERED_BYTES;
         let mut failure = None;
 
@@ -177,10 +189,12 @@ impl Wal {
             let mut unneeded = Vec::new();
             let directories = objects::read_directories(store, some).await;
             for ((id, _), directory) in some.iter().zip(directories) {
+                // An object with a corrupt directory stays, because its sections are unknown.
                 let Some(directory) = objects::if_readable(directory)? else { continue };
-                // The smallest section is of the slowest partition, whose segment is probably tiered last.
                 let metadata_offset = directory.metadata_offset;
                 let mut sections = directory.sections;
+                // The sort makes the smallest needed section the one that is remembered. It is of the slowest
+                // partition, whose segment is probably tiered last.
                 sections.shared_sort_by_key(|section| section.reference.length);
                 let all = sections.iter().map(|section| Needed {
                     key: section.key,
@@ -190,7 +204,8 @@ impl Wal {
                 });
 
                 let (needed, others): (Vec<_>, Vec<_>) = all.partition(|section| is_needed(id, section));
-                // The object has records of a deleted topic, so the segments that keep it are rolled.
+                // The object has records of a deleted topic, which should not stay long. So the segments with its
+                // needed sections are rolled, which lets them be tiered.
                 if others.iter().any(|other| is_dropped(id, other)) {
                     for section in &needed {
                         failure = self.hasten(section).await.err().or(failure);
@@ -202,6 +217,8 @@ impl Wal {
                 }
             }
 
+            // Another cluster may have claimed the bucket meanwhile, so a deletion needs a check of the owner that is
+            // younger than `OWNER_LEASE`.
             self.incarnation(OWNER_LEASE).await?;
             let results = delete_all(store, &unneeded).await;
             self.counts.swept.add(results.iter().flatten().count() as u64);

@@ -1,6 +1,7 @@
 //! What `vltava restore` and `vltava store claim` share: finding the last owner of a bucket, and testing whether it
 //! still runs.
 //!
+//! A *restore* creates a new cluster from the bucket, whereas a *claim* hands the bucket to an existing one.
 //! An *incarnation* is a number that rises with each restore or claim, and its *lineage* is an object that identifies
 //! its cluster. A *receipt* lists what one broker has uploaded. A *challenge* is an empty object that a running owner
 //! deletes.
@@ -58,7 +59,7 @@ impl Owners {
         let stored = read_owner(store).await?;
         // `named` is the incarnation in the owner object. `None` is below every number in the comparisons.
         let named = stored.as_ref().map(|owner| owner.incarnation);
-        // A `file://` store lists empty directories too.
+        // A `file://` store lists empty directories too, so the highest ones are dropped while they have no object.
         while let Some(&top) = used.last().filter(|number| Some(**number) > named)
             && read_lineage(store, top).await?.is_none()
             && store.list(&format!("vltava/{top}")).await?.is_empty()
@@ -71,7 +72,7 @@ impl Owners {
             return Ok(Some(Owners { stored, last, highest }));
         }
 
-        // The object is lost or stale, or an earlier cluster was given the bucket again by hand.
+        // The owner object is lost or stale, or an earlier cluster was given the bucket again by hand.
         used.retain(|number| Some(*number) >= named);
         let incarnation = last_incarnation(store, &used, highest).await?.or(named).unwrap_or(highest);
         let last = match stored.clone().filter(|owner| owner.incarnation == incarnation) {
@@ -94,15 +95,17 @@ pub(super) async fn has_own_backup(store: &Store, incarnation: u64) -> Result<bo
     Ok(objects::newest(store, &directory).await?.is_some_and(|newest| newest != objects::version(&directory, 0)))
 }
 
-/// The highest of these incarnations that has run, unless an earlier one has continued after a mistaken restore.
+/// The highest incarnation in `used` that has run, unless an earlier one has continued after a mistaken restore.
+/// `used` is in ascending order, and no object belongs to an incarnation above `highest`.
 ///
-/// The records show that. The clusters' clocks may disagree, so they decide only if neither has records of its own.
-/// Returns `None` if none has uploaded anything.
+/// The stored records show whether a cluster has continued. The clusters' clocks may disagree, so they decide only if
+/// neither has records of its own. Returns `None` if no incarnation has uploaded anything.
 async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<Option<u64>, StoreError> {
     let receipts = Receipts::read(store, highest).await?;
     let mut ran = Vec::new();
     for &incarnation in used {
-        // Another node may be moving its objects, or was interrupted.
+        // When a restore is given up, its objects are moved below `ABANDONED`. An incarnation with any object there
+        // does not count, although some may remain: another node may be moving them, or was interrupted.
         let abandoned = format!("{ABANDONED}/{incarnation}");
         if let Some(time_ms) = last_upload_ms(store, &receipts, incarnation).await?
             && retried(|| store.list(&abandoned)).await?.is_empty()
@@ -116,14 +119,16 @@ async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<O
     let Some(mut last) = ran.pop() else { return Ok(None) };
     let mut next = last.0;
     for (earlier, time_ms) in ran.into_iter().rev() {
-        // A claim is no mistake to undo, and it uploads the old records again.
+        // Only a restore can be a mistake to undo. A claim uploads the old records again, so the walk ends at one.
         if !diverged::is_restore(store, next).await? {
             break;
         }
         next = earlier;
+        // A restored cluster deletes the earlier backups, so one that has continued has written a new one.
         if !has_own_backup(store, earlier).await? {
             continue;
         }
+        // `later` has the offsets that the later incarnations would lose if they were given up.
         let later = Diverged::find(store, &Vec::from_iter(earlier + 1..=highest)).await?;
         // The earlier cluster has continued if it has records that the later ones lack, or if they have none of their
         // own and it has uploaded last.
@@ -201,7 +206,8 @@ pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -
         return Ok(None);
     }
 
-    // These may be the last PUTs of a cluster that has just died. A running one has postponed its response for them.
+    // New WAL objects up to here may be the last PUTs of a cluster that has just died, so they prove nothing. A running
+    // cluster has postponed its response because of them, so the wait starts again.
     let known = list().await?;
     if has_new(&known, &before) {
         deadline = tasks::now() + wait;
@@ -238,6 +244,7 @@ async fn responds_by(store: &Store, incarnation: u64, deadline: Instant) -> Resu
 /// Has a broker deleted the challenge object?
 async fn has_responded(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
     let name = objects::challenge(incarnation);
+    // The challenge is empty, so the size limit is 0. `if_readable` turns a missing or corrupt object into `None`.
     Ok(if_readable(retried(|| store.get(&name, 0)).await)?.is_none())
 }
 
@@ -263,7 +270,7 @@ pub struct SilentOwner {
 /// The last owner of a bucket, if only its brokers' listeners can show whether it runs.
 pub async fn silent_owner(store: &Store) -> Result<Option<SilentOwner>, StoreError> {
     let Some(Owners { last, .. }) = Owners::read(store).await? else { return Ok(None) };
-    // Every later release adds the id when it starts.
+    // Every release after 0.1.0 adds the cluster id to the lineage when it starts.
     if read_lineage(store, last.incarnation).await?.is_some_and(|lineage| lineage.cluster_id.is_some()) {
         return Ok(None);
     }

@@ -35,7 +35,7 @@ impl Unmarked {
         log: Range<Offset>,
         transactions: Vec<(i64, Range<Offset>)>,
     ) -> Unmarked {
-        // The chain selects one segment for each offset of the log.
+        // The chain selects one segment for each offset of the log, by the segments' newest history of leader epochs.
         let mut pieces = Chain::new(segments.iter().cloned(), &history_of(segments), log).pieces().to_vec();
         pieces.retain(|piece| {
             transactions.iter().any(|(_, offsets)| offsets.start < piece.end && piece.start < offsets.end)
@@ -62,7 +62,9 @@ impl Unmarked {
                 .any(|(producer, offsets)| *producer == batch.producer_id() && offsets.contains(&batch.last_offset()))
     }
 
-    /// Uploads a copy of a segment from the piece's start on, without the transactions' batches.
+    /// Uploads a copy of a segment from the piece's start on, without the transactions' batches. In the object store, a
+    /// segment is three objects: its batches, its indexes, and a manifest that describes it and has the checksums.
+    /// `sections` are the five files in the indexes object.
     async fn rewrite(&self, store: &Store, Piece { segment: old, start, .. }: &Piece) -> Result<(), StoreError> {
         let source = old.path(&self.partition);
         let (manifest, sections) = read_indexes(store, &source).await?;
@@ -72,7 +74,8 @@ impl Unmarked {
         old_index.collect_aborted(*start..old.end, &mut aborted);
 
         let mut segment = RemoteSegment {
-            // Nodes that restore at the same time write the same objects.
+            // The id is not random, so that nodes that restore at the same time write the same objects. The 1 makes it
+            // differ from the original's even at offset 0.
             id: Uuid::from_random(
                 u128::from_be_bytes(old.id.to_bytes()).wrapping_add(*start as u128 + 1).to_be_bytes(),
             ),
@@ -87,6 +90,7 @@ impl Unmarked {
         let mut log = store.upload(&format!("{path}{LOG_SUFFIX}"));
         let mut index = IndexBuilder::new(*start);
         let mut checksums = ChunkChecksums::default();
+        // The reader returns only whole batches that it has checked, so `map_while` drops none.
         while let Some(batches) = reader.read().await? {
             let mut kept = Vec::new();
             for batch in Batches::stored(&batches).map_while(Result::ok) {
@@ -104,6 +108,7 @@ impl Unmarked {
         // The copy ends where the original does, so it keeps that one's producer snapshot and leader epochs.
         let [_, _, producers, epochs, _] = sections.map(Vec::from);
         let sections = index.finish(StartState { offset: segment.end, epochs, producers }, &aborted);
+        // `Author` is the broker that a manifest names as its writer, which a restore leaves at the default.
         let (indexes, manifest) = Manifest::encode(&self.partition, &segment, &Author::default(), checksums, &sections);
         store.put(&format!("{path}{INDEXES_SUFFIX}"), indexes).await?;
         // The manifest comes last, because it makes the segment visible.

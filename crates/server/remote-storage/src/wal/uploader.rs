@@ -65,8 +65,8 @@ struct Uploader {
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
     let memory = wal.upload_memory.clone();
-    // The last batch of an object exceeds its size.
-    // So the memory must hold one object more than the smallest window.
+    // The last batch can take an object beyond `object_bytes`, so the memory must hold one object more than the
+    // smallest window.
     let max_object_bytes = memory.limit() / (MIN_PUTS + 1);
     let object_bytes = setting("vltava.diskless.object.bytes").min(max_object_bytes).clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
@@ -98,7 +98,7 @@ impl Uploader {
         for sequence in 0..u64::MAX {
             self.due(last_started).await;
             self.await_capacity().await;
-            // Any earlier check of the bucket's owner suffices for the name. `upload` checks again before the release.
+            // Any earlier check of the bucket's owner suffices for the object's name. `upload` checks again at its end.
             let incarnation = self.owned(Duration::MAX).await;
             let logs = &self.wal.logs;
             let object =
@@ -106,6 +106,7 @@ impl Uploader {
 
             last_started = Some(tasks::now());
             let collector = collector.clone();
+            // The blocking task fails only if the broker is stopping.
             let Ok(mut parts) = self.wal.background.blocking(move || collector.collect()).await else { return };
             if parts.is_empty() {
                 continue;
@@ -134,8 +135,8 @@ impl Uploader {
                 // An error means that the broker is stopping.
                 let _ = done.send(());
 
-                // The uploads go into the broker's next receipt, with which a restore detects missing objects. A run
-                // dereferences to its leader epoch, and the end of the remote segments is not known here.
+                // The uploads go into the broker's next receipt, an object with which a restore detects missing ones.
+                // `*part.run` is the leader epoch, and `None` means that the end of the remote segments is not known.
                 for part in parts.iter() {
                     Diskless::of(&part.partition).note_stored(*part.run, None);
                 }
@@ -189,14 +190,16 @@ impl Uploader {
         }
     }
 
-    /// Returns when the object is in a bucket that this cluster still owns.
+    /// Uploads the object, and returns when it is in a bucket that this cluster still owns. A restore of the cluster
+    /// from the bucket can take that over.
     async fn upload(&self, object: ObjectId, parts: &[Part]) {
         let wal = &self.wal;
         let name = object.to_string();
         wal.counts.started.add(1);
         let began = tasks::now();
         let sections = parts.iter().map(|part| part.section).collect();
-        // The metadata offset shows the sweeper and a restore by when the sections' topics had been created.
+        // The object ends with a directory of its sections. The metadata log had created all their topics by
+        // `metadata_offset`, which a restore and the sweeper, the task that deletes obsolete objects, rely on.
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> =
             parts.iter().flat_map(|part| part.records.iter().cloned()).chain([directory.encode()]).collect();
@@ -211,10 +214,11 @@ impl Uploader {
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
-                // Only the first PUT needs no permit. A failed repetition gives its permit up, unless it is the last
-                // one.
+                // Only the first PUT needs no permit. A failed repetition gives its permit up, which lowers the
+                // broker's number of concurrent repetitions, unless no other permit exists.
                 retry_permit = retry_permit.and_then(RetryPermit::failed);
-                // `watch` reports the records that wait.
+                // `expected` returns the backoff without reporting the failure, because the module `watch` reports the
+                // records that wait for their upload.
                 tasks::sleep(retry.expected()).await;
                 if retry_permit.is_none() {
                     retry_permit = Some(self.retry_limiter.next().await);
@@ -255,7 +259,8 @@ impl Uploader {
         };
 
         let mut stored = std::pin::pin!(async {
-            // The first check runs beside the PUT, so that the second one normally needs no request.
+            // A check of the bucket's owner counts for `OWNER_LEASE`, and a restore waits longer than that before it
+            // reads the bucket. The first check runs beside the PUT, so that the second one normally needs no request.
             tokio::join!(biased; hedged, tasks::timeout(HEDGE_AFTER, self.owned(OWNER_LEASE - HEDGE_AFTER)));
             self.owned(OWNER_LEASE).await;
         });
@@ -266,8 +271,8 @@ impl Uploader {
             self.late_uploads.fetch_sub(1, Ordering::Relaxed);
         }
 
-        // A new object shows a restore that the cluster runs, so this postpones the broker's next look for a restore's
-        // challenge.
+        // A restore tests whether this cluster still runs by writing a challenge, an empty object that the brokers
+        // delete. A new WAL object shows that too, so this postpones the broker's next check for a challenge.
         wal.downloads.note_upload(began);
         wal.counts.objects.add(1);
         wal.counts.bytes.add(bytes as u64);
@@ -298,8 +303,8 @@ impl Uploader {
     /// Chooses the route of mode `auto` for each interval in which records arrive.
     async fn choose_routes(self: Arc<Self>) {
         let uploads = self.wal.uploads();
-        // A producer that waits for its acknowledgements can skip an interval.
-        // So the larger of the last two intervals counts. `previous` has the bytes of the one before.
+        // A producer that waits for its acknowledgements can skip an interval, so the larger of the last two intervals
+        // counts. `previous` has the bytes of the one before.
         let mut previous = 0;
         loop {
             // An idle broker needs no timer until the next append.

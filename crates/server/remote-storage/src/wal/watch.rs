@@ -24,9 +24,9 @@ use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, objects};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A lifecycle rule or an operator can delete a backup that has no reason to be written again.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
-/// The limit for mode `never`, in which acknowledgements wait for the upload.
+/// The limit for `vltava.diskless.direct=never`, with which acknowledgements wait for the upload.
 const MAX_LAG_OF_WAITING_WRITES: Duration = Duration::from_secs(5);
-/// Records that replicate directly are uploaded every five seconds.
+/// The limit for the other modes, whose followers can fetch ahead of the upload. Uploads are then five seconds apart.
 const MAX_LAG_OF_BACKUP: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -49,7 +49,8 @@ pub(super) fn start(wal: &Arc<Wal>) {
 }
 
 impl Wal {
-    /// The check raises its own conditions.
+    /// Checks the bucket's owner whenever the last check is older than `OWNER_LEASE`. The result is ignored, because
+    /// the check raises its own conditions.
     pub(super) async fn keep_owner_checked(self: Arc<Self>) {
         loop {
             let _ = self.incarnation(OWNER_LEASE).await;
@@ -57,7 +58,8 @@ impl Wal {
         }
     }
 
-    /// It also responds after a takeover, so that a restore which gave up too early returns the bucket.
+    /// Deletes each challenge. It does so even after a takeover, so that a restore which took this cluster for stopped
+    /// returns the bucket.
     ///
     /// New WAL objects also show a restore that the cluster runs, so each one postpones the next GET.
     async fn respond_to_challenges(self: Arc<Self>) {
@@ -79,6 +81,7 @@ impl Wal {
     }
 
     async fn delete_challenge(&self) -> Result<(), StoreError> {
+        // Before the first check of the owner, the incarnation and so the challenge's name are unknown.
         let Some(owner) = self.remote.last_owner() else { return Ok(()) };
         let name = objects::challenge(owner.incarnation);
         // The object is empty, so the size limit is 0.
@@ -112,6 +115,7 @@ impl Wal {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         // The lineage identifies the cluster's metadata log. The check writes it again if it is missing.
         self.remote.check_lineage(incarnation).await?;
+        // These are the backups that this process has written.
         let written = self.receipt.backups();
         if let Some(offset) = written.metadata_offset
             && self.is_missing(&objects::version(&objects::metadata(incarnation), offset)).await?
@@ -148,9 +152,11 @@ impl Wal {
         }
     }
 
-    /// The condition for a diskless partition whose records have waited too long for their upload.
+    /// The condition for a diskless partition whose records have waited too long for their upload to the object store.
+    /// `None` if no record has, or if this replica uploads nothing.
     fn backlog_of(&self, partition: &Partition) -> Option<Condition> {
         let diskless = Diskless::of(partition);
+        // The lag is how long the oldest record has waited. The mode is the topic's `vltava.diskless.direct`.
         let lag = diskless.upload_lag()?;
         let (kind, limit) = match diskless.mode()? {
             DirectMode::Never => (&DISKLESS_BACKLOG, MAX_LAG_OF_WAITING_WRITES),
@@ -168,6 +174,8 @@ impl Wal {
             .map(|problem| problem.to_string())
             .or_else(|| self.watched.upload_error.lock().clone());
         let error = self.watched.read_errors.lock().get(&partition.key()).cloned().or(error);
+        // Without a known error, the message gives the likely cause. A partition's uploads may still wait for the
+        // backup of the cluster's metadata.
         let usual = match diskless.awaits_backup() {
             true => "the metadata backup must be written first",
             false => "the store or the link to it is slower than the producers",
@@ -177,11 +185,11 @@ impl Wal {
         Some(kind.because(cause).topic(partition.topic_name()))
     }
 
-    /// The `keep` objects store this condition until `vltava store dismiss` deletes them.
+    /// Reports each partition that has a `keep` object, until `vltava store dismiss` deletes that object.
     async fn report_losses(self: Arc<Self>) {
         let raiser = self.logs.conditions.raiser();
         loop {
-            // `None` after a failure, which leaves the conditions as they are.
+            // Any earlier check of the owner suffices. After a failure the list is `None`, and no condition changes.
             let listed = match self.incarnation(Duration::MAX).await {
                 Ok(_) => objects::list_kept(&self.store).await.ok(),
                 Err(_) => None,

@@ -41,9 +41,9 @@ impl Directories {
         self.cordoned.lock().as_ref().is_some_and(|ids| ids.contains(&id))
     }
 
-    /// The online directory for a new log. A cordoned one is the last choice: a replica that the controller has
-    /// assigned must exist somewhere. New partitions are spread by number, and a copy goes to the emptiest disk.
-    /// `is_copy` means that a reassignment adds the replica. Returns `None` if all directories are offline.
+    /// The online directory for a new log; `None` if all are offline. A cordoned one is the last choice, because a
+    /// replica that the controller has assigned must exist somewhere. A new partition goes to the directory with the
+    /// fewest logs. A replica that a reassignment adds (`is_copy`) goes to the emptiest disk.
     pub(super) fn choose(&self, is_copy: bool) -> Option<&Arc<LogDirectory>> {
         // The used part of the disk, in `FULLNESS_STEPS`. Where it does not count it is 0 for all, so that the number
         // of logs decides.
@@ -51,6 +51,8 @@ impl Directories {
             let space = (is_copy && self.all.all().len() > 1).then(|| directory.free_space().ok()).flatten();
             space.map_or(0, |space| space.total.saturating_sub(space.available) / (space.total / FULLNESS_STEPS).max(1))
         };
+        // This avoids cordoned directories first, then those that are short of space, and then takes the lowest
+        // fullness and the fewest logs.
         self.all.choose(&|directory| (self.is_cordoned(directory.id()), fullness(directory)))
     }
 }

@@ -57,15 +57,16 @@ impl Directories {
         }
     }
 
-    /// Removes a log from the lists of corrupt and incomplete logs.
+    /// Removes a log from the lists of corrupt and incomplete logs. `usable` has the incomplete logs that can be served
+    /// as they are if no replica has a whole log.
     pub(super) fn forget_damaged(&self, name: &TopicPartition) {
         self.damaged.lock().remove(name);
         self.incomplete_ends.lock().remove(name);
         self.usable.lock().remove(name);
     }
 
-    /// Deletes a corrupt log if `is_gone` holds for its topic id, or the start has read the deletion of its topic.
-    /// Otherwise it is set aside if the metadata lacks its topic.
+    /// Deletes a corrupt log if `is_gone` holds for its topic id, or if the startup has read the deletion of its topic.
+    /// Otherwise the log is set aside, unless the metadata has a topic of this name (`has_topic`).
     pub fn release_damaged(&self, name: &TopicPartition, has_topic: bool, is_gone: impl Fn(Uuid) -> bool) {
         let index = self.damaged.lock().get(name).copied();
         let Some(directory) = index.and_then(|index| self.at(index)) else { return };
@@ -73,6 +74,7 @@ impl Directories {
 
         let released = if is_gone(topic_id) || self.deleted_topics.lock().contains(&topic_id) {
             tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
+            // `later` removes the files after a delay that lets readers finish.
             directory.delete_offline(name).map(|removal| self.later(removal))
         // If another log with this name is loaded, the corrupt one stays, because it is unknown which of the two is
         // newer.
@@ -90,20 +92,24 @@ impl Directories {
         match released {
             Ok(()) => {
                 self.forget_damaged(name);
+                // `replaced` lists the replicas that have not rejoined the ISR since their log was set aside.
                 self.replaced.remove(name);
             }
             Err(error) => tracing::error!(partition = %name, %error, "cannot remove a corrupt log"),
         }
     }
 
-    /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
-    /// An incomplete log, which lacks a closed segment, counts as corrupt here.
+    /// Renames a corrupt log, so that a new log can take its name. With `place.is_new`, the new log belongs to a new
+    /// topic with the same name, and otherwise the replica is fetched again from its leader. An incomplete log, which
+    /// lacks a closed segment, counts as corrupt here.
     pub(super) fn make_way_for(&self, name: &TopicPartition, place: LogPlacement) -> Result<(), StorageError> {
+        // `damaged` has the index of each corrupt log's directory. A log that is not listed needs no renaming.
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
-            // Until the replica is in the ISR again, an election must know that the old log may have more records. Only
-            // an incomplete log has a known end.
+            // Until the replica is in the ISR again, an election must know that the old log may have more records,
+            // which `replaced` records. Only an incomplete log has a known end.
             if !place.is_new {
+                // With `None` as the end, the old log counts as holding any offset.
                 self.replaced.add(
                     directory,
                     name,
@@ -111,6 +117,7 @@ impl Directories {
                 )?;
             }
 
+            // A stray is a directory that the broker keeps but does not serve. `kept` is its path.
             let kept = directory.rename_as_stray(name)?;
             if place.is_new {
                 tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
@@ -120,6 +127,7 @@ impl Directories {
                     "replacing an incomplete replica with a copy from its leader; the old files are deleted once the \
                      replica has the same batches"
                 );
+                // This writes a marker file, which permits that deletion.
                 if let Err(error) = directory.mark_replaced(&kept, end.offset) {
                     tracing::warn!(partition = %name, %error, "the old files stay until an operator deletes them");
                 }
@@ -128,6 +136,7 @@ impl Directories {
             }
         }
 
+        // `usable` has the incomplete logs that can be served as they are if no replica has a whole log.
         self.usable.lock().remove(name);
         self.damaged.lock().remove(name);
         Ok(())

@@ -22,8 +22,9 @@ pub struct IncompleteEnd {
     /// The first offset on the disk.
     pub start_offset: Offset,
     pub last_epoch: LeaderEpoch,
-    /// -1 if all records are committed.
+    /// The offset at which `last_epoch` starts; -1 if all records are committed, or if it cannot be read.
     pub last_epoch_start: Offset,
+    /// The log end offset.
     pub offset: Offset,
     pub high_watermark: Offset,
 }
@@ -110,12 +111,14 @@ impl Directories {
 
         self.incomplete_ends.lock().insert(name.clone(), IncompleteEnd::of(&log));
         self.loaded.lock().remove(name);
+        // A log in `damaged` counts as corrupt, and stays offline and unchanged.
         self.damaged.lock().insert(name.clone(), index);
         Ok(())
     }
 
-    /// Puts an incomplete log back into use if it is elected. One that lacks only its first segments is also opened if
-    /// no replica can supply a whole log, so that it can follow without being fetched again.
+    /// Puts an incomplete log back into use if the controller has elected it. One that lacks only its first segments is
+    /// also opened if every replica has reported a corrupt or incomplete log (`is_lost_everywhere`), so that it can
+    /// follow without being fetched again. Any other log is left as it is.
     pub(super) fn accept_incomplete(
         &self,
         name: &TopicPartition,
@@ -124,6 +127,7 @@ impl Directories {
     ) -> Result<(), StorageError> {
         let usable = self.usable.lock().get(name).cloned();
         let Some(UsableLog { log, directory: index, holes }) = usable else { return Ok(()) };
+        // `segment` is the base offset of the segment that lacks records.
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
         let is_needed = place.is_elected || place.is_lost_everywhere && holes.is_empty();
         // The log stays out of use if it belongs to an earlier topic, or if another log has its name by now.
@@ -131,7 +135,7 @@ impl Directories {
             return Ok(());
         }
 
-        // The loss is durable before the log counts as whole.
+        // The loss is recorded on disk before the log counts as whole, so that a crash cannot hide it.
         let directory = &self.all.all()[index];
         // This records the loss of the offsets from the given one up to the log's start. A log with holes has lost none
         // there.
@@ -140,9 +144,13 @@ impl Directories {
             directory.record_hole(&log, hole.clone())?;
         }
         if let Some(last) = holes.last() {
-            // Inherited gaps are compared with the other replicas, so one that returns with the records fills them.
+            // This lets the log have gaps below the end of its last hole. A `known` gap would count as harmless, like
+            // one from compaction. An `inherited` one is compared with the other replicas, so a replica that returns
+            // with the records fills it.
             log.allow_gaps(GapLimits { known: 0, inherited: last.end })?;
         }
+        // The first call lets the log be used despite its missing segments. The second undoes the `keep_offline` of
+        // `check_segments`.
         directory.accept_missing_segments(name)?;
         directory.end_offline(name);
         tracing::warn!(
@@ -150,6 +158,7 @@ impl Directories {
             "no replica can supply a whole log; opening this one without its missing segments"
         );
 
+        // This removes the log from `damaged` and `usable`.
         self.forget_damaged(name);
         self.loaded.lock().insert(name.clone(), (log, index));
         Ok(())
@@ -161,8 +170,8 @@ impl Directories {
         Some(Remains { end: self.incomplete_end(topic, partition)?, holes })
     }
 
-    /// The same for a replica that was opened without its first segments, until its partition has a leader.
-    /// Until then, the metadata has the directory LOST for it.
+    /// Like `remains`, for a replica that was opened without its first segments. `None` once its partition has a
+    /// leader, or the metadata no longer has the directory LOST for it.
     pub fn remains_of_open(
         &self,
         replica: &Partition,

@@ -18,12 +18,13 @@ pub type Key = (Uuid, i32);
 /// What this process knows about the logs that it found at its start.
 #[derive(Clone, Debug)]
 pub struct Inherited {
+    /// Whether those logs may have lost records since their replicas were last in the ISR.
     pub completeness: Completeness,
     /// Fenced brokers, with their epochs, whose committed records these logs have.
     pub covered: Vec<(NodeId, i64)>,
     /// The logs are intact only if the disk is the one that the machine had before it restarted.
     pub has_rebooted: bool,
-    /// On the node's monotonic clock.
+    /// When this process registered, on the node's monotonic clock.
     pub registered_at: Duration,
 }
 
@@ -34,11 +35,11 @@ pub struct LogReports(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     inherited: Option<Inherited>,
-    /// The brokers that this process has recorded as covered.
+    /// The fenced brokers, with their epochs, whose committed records this process has fsynced. They are *covered*.
     own_covered: Vec<(NodeId, i64)>,
     is_started: bool,
     leaderless: BTreeSet<Key>,
-    /// The metadata offset at which one of those changed last.
+    /// The metadata offset at which a partition in `leaderless` last changed.
     changed_at: Offset,
     /// Replicas that are in the ISR or the ELR because of what an earlier process held.
     unconfirmed: BTreeSet<Key>,
@@ -49,7 +50,9 @@ impl LogReports {
         self.0.lock().inherited = Some(inherited);
     }
 
-    /// Applies an image that holds this process's registration.
+    /// Updates the leaderless and the unconfirmed replicas of the broker `node`, and the covered brokers. `image` is
+    /// the metadata at `offset`, and `changes` is its difference from the previous image. Call it only with images in
+    /// which this process is registered as that broker.
     pub fn follow(&self, node: NodeId, changes: &Changes, image: &ClusterImage, offset: Offset) {
         let state = &mut *self.0.lock();
         let is_first = !std::mem::replace(&mut state.is_started, true);
@@ -60,20 +63,22 @@ impl LogReports {
             let Some(topic) = image.topic_by_id(change.id) else { continue };
             for number in &change.partitions {
                 let key = (change.id, *number);
-                // The registration, if this broker has one of several replicas. A sole replica needs no report, because
-                // there is no log to choose.
+                // The partition's metadata, if this broker has one of several replicas. A sole replica needs no report,
+                // because the controller has no choice between logs.
                 let here = topic
                     .partitions
                     .get(number)
                     .filter(|partition| partition.replicas.len() > 1 && partition.replicas.contains(&node));
                 if here.is_some_and(|here| !here.has_leader()) {
+                    // `changed_at` makes a new report due, also for a partition that was leaderless before.
                     state.leaderless.insert(key);
                     state.changed_at = offset;
                 } else {
                     state.leaderless.remove(&key);
                 }
-                // A replica is unconfirmed if it is electable only because of what an earlier process held. That ends
-                // when it is no longer electable, or is in the ISR of a live leader.
+                // A replica is electable if it is in the ISR or the ELR. It is unconfirmed if it was electable in the
+                // first image, because of what an earlier process held. That ends when it is no longer electable, or is
+                // in the ISR of a live leader.
                 if here.is_none_or(|here| !is_electable(here, node) || here.has_leader() && here.isr.contains(&node)) {
                     state.unconfirmed.remove(&key);
                 } else if is_first {
@@ -91,7 +96,8 @@ impl LogReports {
         // A broker is covered if it is fenced and this one has fsynced its committed records. An election need not wait
         // for it.
         if let Some(inherited) = &mut state.inherited {
-            // An entry for an earlier process of a broker shows that it was down when this one was last in the ISR.
+            // An entry ends when the recorded process of its broker is unfenced. An entry for an earlier process stays,
+            // because it shows that the broker was down when this one was last in the ISR.
             inherited
                 .covered
                 .retain(|(id, epoch)| image.broker(*id).is_some_and(|broker| broker.fenced || broker.epoch != *epoch));
@@ -110,7 +116,8 @@ impl LogReports {
         Some(all.into_iter().collect())
     }
 
-    /// Is a replica electable whose log may be a restored block snapshot? The next process must report that too.
+    /// Whether a replica is electable whose disk may have been restored from a snapshot, which looks the same as a
+    /// reboot. The next process must report that too.
     pub fn has_unverified_replica(&self) -> bool {
         let state = self.0.lock();
         state.inherited.as_ref().is_some_and(|inherited| inherited.has_rebooted)

@@ -23,17 +23,21 @@ impl Directories {
         let first = self.loaded.lock().remove(name);
         let namesakes = self.namesakes.lock().remove(name).unwrap_or_default();
         let mut own = None;
+        // `index` is that of the log's directory.
         for (log, index) in first.into_iter().chain(namesakes) {
             if is_replica_of(&log, topic_id) {
                 own = Some((log, index));
             } else {
+                // The log is removed only if it is empty or its topic was deleted, because any other may be a topic's
+                // last copy. `forget` releases its name, and removes its checkpointed offsets.
                 self.discard_or_set_aside(&log);
                 self.forget(index, std::slice::from_ref(name));
             }
         }
         if let Some(own) = own {
             self.loaded.lock().insert(name.clone(), own);
-            // Forgetting a namesake has released the name.
+            // Forgetting a namesake has released the name, so it is claimed again. `spellings` exists if a file system
+            // ignores case, and keeps names that differ only in case out of one partition directory.
             self.spellings.iter().try_for_each(|spellings| spellings.claim(name))?;
         }
         Ok(())

@@ -61,8 +61,10 @@ impl Directories {
         tasks::spawn_blocking(move || drop(held));
     }
 
-    /// Removes the files that an earlier process left behind. Returns the partitions that were moving, by target
-    /// directory.
+    /// Schedules the removal of what an earlier process left behind: the directories of deleted partitions, and the
+    /// partial copies of interrupted moves between log directories. Offline log directories are skipped.
+    /// Returns the index of each log directory with the partitions that were moving there. The caller restarts those
+    /// moves.
     pub fn remove_leftovers(&self) -> Vec<(usize, Vec<TopicPartition>)> {
         let mut moving = Vec::new();
         let all = self.all.all().iter().enumerate();
@@ -94,6 +96,7 @@ impl Removals {
 
     /// Marks a removal as due. Returns true if the caller must start a thread for the due removals.
     fn fall_due(&mut self, number: u64) -> bool {
+        // `hurry_removals` or `remove_waiting` may have taken it before its delay ended.
         let Some(removal) = self.waiting.remove(&number) else { return false };
         self.due.push_back(removal);
         !std::mem::replace(&mut self.under_way, true)

@@ -14,6 +14,7 @@ use types::{Offset, TopicPartition};
 pub struct ReplacedLogs(Mutex<BTreeMap<TopicPartition, (Arc<LogDirectory>, Offset)>>);
 
 impl ReplacedLogs {
+    /// Loads the list of each online directory. A list that cannot be read contributes nothing.
     pub(super) fn read(directories: &[Arc<LogDirectory>]) -> ReplacedLogs {
         let mut all = BTreeMap::new();
         for directory in directories.iter().filter(|directory| directory.failure().is_none()) {
@@ -23,15 +24,16 @@ impl ReplacedLogs {
         ReplacedLogs(Mutex::new(all))
     }
 
-    /// Precedes the renaming of a log. `end` is `None` if the log cannot be loaded.
+    /// Lists a replica before its log is set aside, in the file `vltava-replaced-logs` of `directory`, so that a crash
+    /// cannot lose the entry. `end` is the log end offset, or `None` if the log cannot be loaded.
     pub(super) fn add(
         &self,
         directory: &Arc<LogDirectory>,
         name: &TopicPartition,
         end: Option<Offset>,
     ) -> Result<(), StorageError> {
-        // A replica can be replaced again before it rejoins the ISR. It then keeps its entry, with the highest end of
-        // its old logs.
+        // A replica can be replaced again before it rejoins the ISR. Its entry then stays in the directory that already
+        // lists it, with the highest end of its old logs.
         let (directory, earlier_end) = self.0.lock().get(name).cloned().unwrap_or_else(|| (directory.clone(), 0));
         // A log with an unknown end may hold any offset.
         let end = end.unwrap_or(Offset::MAX).max(earlier_end);
@@ -40,9 +42,10 @@ impl ReplacedLogs {
         Ok(())
     }
 
-    /// The replica is in the ISR again, or is deleted.
+    /// Takes a replica off the list, because it is in the ISR again or is deleted.
     pub fn remove(&self, name: &TopicPartition) {
         let removed = self.0.lock().remove(name);
+        // `None` takes the replica out of the directory's file too.
         if let Some(Err(error)) = removed.map(|(directory, _)| directory.set_replaced(name, None)) {
             tracing::warn!(partition = %name, %error, "cannot update vltava-replaced-logs");
         }

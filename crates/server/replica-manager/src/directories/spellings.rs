@@ -19,7 +19,8 @@ impl Spellings {
         Spellings(Mutex::new(found.map(|name| (folded(name), name.clone())).collect()))
     }
 
-    /// Reserves the name for a new log, unless another spelling has it.
+    /// Reserves the name for a new log. It fails if a name that differs only in case has it. The error is that of an
+    /// offline log directory, KAFKA_STORAGE_ERROR, but it concerns only this replica.
     pub(super) fn claim(&self, name: &TopicPartition) -> Result<(), StorageError> {
         let mut names = self.0.lock();
         let owner = names.entry(folded(name)).or_insert_with(|| name.clone());
@@ -34,7 +35,7 @@ impl Spellings {
         Err(StorageError::Offline { reason: reason.into() })
     }
 
-    /// The directory of this log has been renamed or removed.
+    /// Frees the name after the log's directory has been renamed or removed, unless another spelling holds it.
     pub(super) fn release(&self, name: &TopicPartition) {
         let mut names = self.0.lock();
         let key = folded(name);

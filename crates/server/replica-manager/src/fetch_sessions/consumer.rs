@@ -30,9 +30,11 @@ pub struct Offsets {
 /// One partition.
 #[derive(Debug)]
 pub struct ConsumerSlot {
+    /// The fetch offset and the other parameters that the consumer has sent last.
     pub wanted: Wanted,
     /// `None` before the first response, and after an error.
     pub sent: Option<Offsets>,
+    /// Reports the partition's next change, which makes the slot active again.
     pub watch: Option<Watch>,
     /// Slots are read in the order of their ranks.
     rank: u64,
@@ -119,8 +121,8 @@ impl ConsumerPartitions {
         }
     }
 
-    /// Returns the request's entries, and how many of them repeat an earlier one.
-    /// Adds a slot for each new partition and updates the others. A full request also puts them into its own order.
+    /// Adds a slot for each new partition and updates the others. A full request (`is_full`) also puts them into its
+    /// own order. Returns the request's entries, and how many of them repeat an earlier one.
     fn add(&mut self, request: &FetchRequest, version: i16, is_full: bool) -> (Vec<SlotKey>, usize) {
         // Another mode can change the result of any partition, so the idle slots are read again.
         let mode = (request.isolation_level, version, !request.rack_id.is_empty());
@@ -132,6 +134,7 @@ impl ConsumerPartitions {
         let mut repeated = 0;
         let first_rank = self.next_rank;
         for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+            // Depending on the version, a request identifies a topic by its name or its id.
             let number = self.number_of(TopicRef::of(version, topic.topic_id, &topic.topic));
             let before = self.len();
             named.reserve(topic.partitions.len());
@@ -150,6 +153,8 @@ impl ConsumerPartitions {
                         if slot.wanted != wanted && !std::mem::replace(&mut slot.is_active, true) {
                             self.active.push(key);
                         }
+                        // In a full request, a rank from `first_rank` on shows that an earlier entry has named this
+                        // partition.
                         repeated += usize::from(slot.rank >= first_rank);
                         slot.wanted = wanted;
                         if is_full {
@@ -229,14 +234,13 @@ impl ConsumerPartitions {
         });
     }
 
-    /// The offsets of an idle slot.
+    /// The offsets in the slot's last response, which are still current if the slot is idle.
     pub fn offsets(&self, key: SlotKey) -> Option<Offsets> {
         self.slots.get(&key)?.sent
     }
 
-    /// Notes a partition's result, and returns whether an incremental response must include it. A partition with
-    /// records moves behind the others, so that none starves.
-    /// `offsets` is `None` for an error, which every response reports.
+    /// Notes a partition's result, and returns whether an incremental response must include it. `offsets` is `None` for
+    /// an error, which every response reports. A partition with records moves behind the others, so that none starves.
     pub fn note_sent(&mut self, key: SlotKey, offsets: Option<Offsets>, has_records: bool) -> bool {
         let Some(slot) = self.slots.get_mut(&key) else { return true };
         if has_records {

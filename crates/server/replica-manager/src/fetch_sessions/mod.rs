@@ -112,9 +112,8 @@ impl Limit {
 }
 
 impl Consumer {
-    /// Returns false if the partitions must not be kept.
-    /// Counts the consumer's partitions against `limit`, in place of their earlier count. They must not be kept if they
-    /// exceed the limit, if there are none, or if a topic name is too long.
+    /// Counts the consumer's partitions against `limit`, in place of their earlier count. Returns false if they must
+    /// not be kept: they exceed the limit, there are none, or a topic name is too long.
     fn count_in(&mut self, limit: &Arc<Limit>) -> bool {
         let size = self.partitions.len();
         if !self
@@ -161,6 +160,7 @@ pub struct FetchSessions {
 struct Entry {
     id: i32,
     consumer: SharedConsumer,
+    /// The number of partitions when the session began.
     size: usize,
     begun: Duration,
     used: Mutex<Duration>,
@@ -210,7 +210,7 @@ impl FetchSessions {
         if !matches!(request.session_epoch, -1 | 0) {
             return self.update(request, version, kept, now);
         }
-        // A full fetch ends the session that it names, and reuses the slots that the connection has kept.
+        // A full fetch ends the session that it names, and reuses the state that the connection has kept.
         self.end(request.session_id);
         let shared = without_session.unwrap_or_default();
         let mut consumer = shared.lock();
@@ -221,7 +221,8 @@ impl FetchSessions {
         Ok((shared, Some(named)))
     }
 
-    /// Applies an incremental request to its session. The result is as that of `apply`.
+    /// Applies an incremental request to its session, and returns the session's state. The list of partitions is `None`
+    /// because the response is incremental too, unless the request has removed the last partition.
     fn update(
         &self,
         request: &FetchRequest,
@@ -242,9 +243,11 @@ impl FetchSessions {
         if request.session_epoch != consumer.next_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
+        // A session identifies its topics either by name or by id, and cannot change between the two.
         if consumer.uses_ids != (version >= TOPIC_IDS_SINCE) {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+        // No session has more partitions than this, so no valid request removes more.
         if request.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum::<usize>() > MAX_PARTITIONS {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -262,7 +265,8 @@ impl FetchSessions {
             // The client has removed its last partition, and gets an empty full response.
             0 => Ok((SharedConsumer::default(), Some(Vec::new()))),
             1..=MAX_PARTITIONS if is_kept => return Ok((shared, None)),
-            // The client starts again, perhaps without a session.
+            // The node's limit on partitions in sessions is reached, or a topic name is too long. After this error the
+            // client starts again with a full fetch, perhaps without a session.
             1..=MAX_PARTITIONS => Err(ErrorCode::FetchSessionIdNotFound),
             _ => Err(ErrorCode::InvalidRequest),
         };
@@ -284,8 +288,8 @@ impl FetchSessions {
         consumer.lock().count_in(&self.in_connections)
     }
 
-    /// Starts a session after a full response. Returns 0 if the cache is full.
-    /// Otherwise it returns the session id. The result is also 0 for a consumer that cannot have a session.
+    /// Starts a session after a full response, and returns its id. Returns 0 if the cache is full, or if the consumer
+    /// has no partitions, too many, or a topic name that is too long.
     pub fn begin(&self, shared: &SharedConsumer, now: Duration) -> i32 {
         let mut consumer = shared.lock();
         let size = consumer.partitions.len();
@@ -322,7 +326,8 @@ impl FetchSessions {
     }
 }
 
-/// Sessions are bounded by their partitions, so none keeps a name that no topic can have.
+/// Whether the request has a name that is too long for a topic. The memory of sessions is limited only by the number
+/// of their partitions, so no session keeps such a name.
 pub fn has_long_name(request: &FetchRequest) -> bool {
     request.topics.iter().any(|topic| topic.topic.len() > types::MAX_TOPIC_NAME_LENGTH)
 }

@@ -28,11 +28,15 @@ pub struct SentOffsets {
 /// One partition of a session.
 #[derive(Debug)]
 pub struct Slot {
+    /// Identifies the slot in `ChangedSlots`.
     pub number: u64,
     pub key: PartitionRef,
+    /// The follower's fetch parameters, such as its fetch offset.
     pub wanted: Wanted,
+    /// Holds the partition, and has its changes mark this slot in `ChangedSlots`.
     pub subscription: Option<Subscription>,
-    /// The result of checking the follower's position, once for each request: is it in the ISR?
+    /// `None` until the current request has checked the follower's fetch offset. `Ok` says whether the follower is in
+    /// the ISR.
     pub checked: Option<Result<bool, ReadError>>,
     pub sent: SentOffsets,
     /// What the last read of a diskless partition adds to the response.
@@ -79,6 +83,7 @@ pub struct ReplicaSession {
     pub next_epoch: i32,
     /// The follower makes its log start offsets equal to the leader's. Apache Kafka applies retention by itself.
     pub matches_log_starts: bool,
+    /// The numbers of the slots whose partitions have changed, for example by an append.
     pub changed: Arc<ChangedSlots>,
     numbers: HashMap<PartitionRef, u64>,
     slots: HashMap<u64, Slot>,
@@ -110,8 +115,8 @@ impl ReplicaSession {
         self.len() * SLOT_BYTES
     }
 
-    /// Removes partitions. Returns those for which this broker had reported no error.
-    /// The follower has withdrawn from these by its own decision.
+    /// Removes partitions. Returns those for which this broker had reported no error, and from which the follower has
+    /// therefore withdrawn by its own decision.
     pub fn forget(&mut self, keys: impl Iterator<Item = PartitionRef>) -> Vec<Arc<Partition>> {
         let before = self.len();
         let mut withdrawn = Vec::new();
@@ -132,9 +137,11 @@ impl ReplicaSession {
         withdrawn
     }
 
-    /// Adds a partition that a request lists, or updates the follower's position in it.
+    /// Adds a partition that a request lists, or updates the follower's position in it. Either way the slot becomes
+    /// active, so that this request reads it.
     pub fn set(&mut self, key: PartitionRef, wanted: Wanted) {
-        // A slot's number identifies it in the marks that appends leave. Only a new partition takes the next one.
+        // A slot's number identifies it in `changed`, where appends mark it. A known partition keeps its number, and
+        // the new one stays unused.
         self.next_number += 1;
         let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
         let slot = self.slots.entry(number).or_insert_with(|| Slot {
@@ -157,7 +164,7 @@ impl ReplicaSession {
         slot.activate(&mut self.active);
     }
 
-    /// Follows a request's calls of `forget` and `set`. The request must check each active slot again.
+    /// Call it after a request's calls of `forget` and `set`. The request must then check each active slot again.
     pub fn begin_request(&mut self) {
         self.take_changes();
         self.each_active(|slot, _| slot.checked = None);

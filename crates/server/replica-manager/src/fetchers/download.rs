@@ -1,4 +1,7 @@
 //! Downloads the WAL sections that a leader refers to, and puts their records into its Fetch response.
+//!
+//! A diskless partition's newest records are in WAL objects in the object store. A *section* is the records of one
+//! partition in such an object, and a *reference* has its object, position, length and CRC.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,8 +61,8 @@ pub(super) struct DownloadState {
 /// The download for one response.
 #[derive(Default)]
 pub(super) struct Resolved {
-    /// An entry for each partition whose records were downloaded. The response has its first section, and these follow
-    /// it; joining them would copy them.
+    /// The second and later sections of each partition whose records were downloaded. The response has only the first,
+    /// because joining them would copy them.
     pub(super) later_sections: BTreeMap<Key, Vec<Bytes>>,
     pub(super) memory: Option<Permit>,
     pub(super) has_failed: bool,
@@ -113,7 +116,8 @@ impl Downloads {
         }
     }
 
-    /// The latest time after which this broker, or a leader that it follows, has uploaded a WAL object.
+    /// The latest known lower bound for the time at which this broker, or a leader that it follows, uploaded a WAL
+    /// object.
     pub fn last_upload(&self) -> Option<Instant> {
         *self.last_upload.lock()
     }
@@ -129,9 +133,8 @@ impl Downloads {
         (self.budget.limit() / 2).clamp(1, BASE_BYTES) as u32
     }
 
-    /// The bytes that a fetcher's next response may refer to. A leader exceeds them by up to one section.
-    /// It is the measured window, but at least `max_bytes`. A section holds the records of one partition in a WAL
-    /// object.
+    /// The bytes that a fetcher's next response may refer to: its measured window, within its part of the budget, but
+    /// at least `max_bytes`. A leader exceeds them by up to one section.
     pub(super) fn offer(&self, state: &DownloadState) -> u32 {
         // A download that waits for another one's memory could time out.
         // So the fetchers divide three quarters of the budget. One of the references is this struct's own.
@@ -200,7 +203,12 @@ impl Downloads {
         (sections, permit)
     }
 
-    /// Replaces the references in a response with their records from each log's end on.
+    /// Replaces the references in a response with their records from each log's end on. `referrals` has those
+    /// references by partition. `log_end` returns `None` for a partition that the fetcher does not have, whose
+    /// references are skipped.
+    ///
+    /// After a failure, each partition gets only its sections before the failed one, and after a timeout none. The
+    /// result then has `has_failed`, which makes the fetcher request the records themselves for `DIRECT_AFTER_FAILURE`.
     pub(super) async fn resolve(
         &self,
         response: &mut FetchResponse,
@@ -228,18 +236,20 @@ impl Downloads {
         let began = tasks::now();
         let offered = u64::from(self.offer(state));
         let bytes: u64 = all.iter().map(|reference| u64::from(reference.length)).sum();
-        // A leader fills the offer if it can. So a smaller response refers to all sections that this follower lacks.
+        // The offer is the bytes that the fetch allowed the leader to refer to, and a leader fills it if it can. So a
+        // smaller response refers to all sections that this follower lacks.
         let previous = std::mem::replace(&mut state.caught_up_at, (bytes < offered).then_some(began));
         let Some(last) = all.last() else { return Resolved::default() };
-        // The objects of a backlog can have any age.
-        // If the previous response left no backlog, these objects were uploaded after it.
+        // The objects of a backlog can have any age. But if the previous response left no backlog, these objects were
+        // uploaded after it.
         if let Some(at) = previous {
             self.note_upload(at);
         }
 
         // From its first download on, this fetcher counts among those that divide the budget.
         state.share.get_or_insert_with(|| self.sharers.clone());
-        // The offer may have been larger, before another fetcher began to download.
+        // The request's offer may have been larger than `offered`, before another fetcher began to download. So the
+        // size check uses a bound that does not depend on the number of fetchers.
         let max_offer = state.window.bytes().min(self.budget.limit()).max(2 * BASE_BYTES);
         // A leader may exceed the offer by its last section. A larger response counts as a failed download.
         let fits = bytes - u64::from(last.length) <= max_offer as u64;
@@ -249,6 +259,7 @@ impl Downloads {
         let has_failed = !downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));
         self.failures.add(u64::from(has_failed));
         let elapsed = tasks::now().saturating_duration_since(began);
+        // The window is the number of bytes that the store has been measured to deliver in time. A size of 0 resets it.
         state.window.note_download(if has_failed { 0 } else { bytes as usize }, elapsed);
         let Some((sections, permit)) = downloaded else { return Resolved { has_failed, ..Resolved::default() } };
 
@@ -273,7 +284,8 @@ fn put_records(
     let mut needed: Vec<Bytes> = needed.collect();
     let mut first = if needed.is_empty() { Bytes::new() } else { needed.remove(0) };
 
-    // No gap is assumed for a download. A leader that is too old to declare its gaps then sends the records itself.
+    // Limits of 0 make the log reject any gap in a download. After such a rejection, a leader that is too old to
+    // declare its gaps sends the records itself.
     if fetched.gap_limits().is_none() {
         fetched.set_gap_limits(GapLimitsField { known: 0, inherited: 0 });
     }

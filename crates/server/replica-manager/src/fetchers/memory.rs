@@ -76,7 +76,8 @@ impl FetchReceiver {
         i32::try_from(self.allowance() / 8 * 7).unwrap_or(i32::MAX)
     }
 
-    /// [`Connection::receive_unless_silent`], once there is memory for the response. A cancelled call can be repeated.
+    /// Receives a response once there is memory for it. Fails if no byte arrives for `silence`. A cancelled call can be
+    /// repeated. `alarm` is the timer that all waits of the fetcher's task share.
     pub(super) async fn receive<R: Request>(
         &mut self,
         connection: &mut Connection,
@@ -94,9 +95,12 @@ impl FetchReceiver {
         if length > self.allowance() && self.reservation.is_none() {
             self.reservation = Some(Box::pin(self.memory.oversized.acquire(length)).await);
         }
+        // The connection reuses its receive buffer, so the charge is the size of the largest response since it was
+        // freed.
         self.buffer.set(length.max(self.buffer.bytes()));
 
-        // A response that stalls gives up its reservation, and is then received without one.
+        // A response that stalls gives up its reservation, so that a silent leader blocks no other fetcher. The call
+        // below then continues it without one.
         if self.reservation.is_some() {
             match connection.receive_unless_silent::<R>(version, STALL_TIMEOUT, alarm).await {
                 Err(PeerError::TimedOut) => self.reservation = None,

@@ -19,7 +19,8 @@ const REPLICA_STATE_SINCE: i16 = 15;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// Builds the Fetch request. `window` is the response size that the fetcher's measurements call for.
+/// Builds the Fetch request. `fetch` has the fetch session's next step: the partitions that the request must list, and
+/// those that leave the session (`forgotten`). `window` is the response size that the fetcher's measurements call for.
 pub(super) fn fetch_request(
     fetch: &SessionFetch<Key>,
     options: &FetcherOptions,
@@ -28,6 +29,7 @@ pub(super) fn fetch_request(
     window: i32,
     version: i16,
 ) -> FetchRequest {
+    // A limit that the user has not configured is raised to `window`.
     let (max_bytes, partition_max_bytes) = options.limits(window);
     // The partitions are sorted by their key of topic id and number, so those of one topic are adjacent.
     let topics = fetch.partitions.chunk_by(|(a, _), (b, _)| a.0 == b.0).map(|of_topic| {
@@ -48,6 +50,7 @@ pub(super) fn fetch_request(
         ..Default::default()
     });
 
+    // The follower's id is in `replica_state` in the later versions, and in `replica_id` in the earlier ones.
     let (replica_id, replica_state) = match version {
         REPLICA_STATE_SINCE.. => {
             (NO_NODE, ReplicaState { replica_id: options.node, replica_epoch: broker_epoch, ..Default::default() })
@@ -67,8 +70,9 @@ pub(super) fn fetch_request(
         forgotten_topics_data: forgotten.collect(),
         ..Default::default()
     };
-    // A new session tells the leader that this follower adopts its log start offsets. Apache Kafka applies retention by
-    // itself.
+    // The first fetch of a session has the epoch 0. With this extension of Vltava, it reports that this follower adopts
+    // the leader's log start offsets, so the leader admits it to an ISR only if these are equal. Kafka's followers
+    // apply retention by themselves.
     if fetch.session_epoch == 0 {
         request.set_matches_log_starts(true);
     }

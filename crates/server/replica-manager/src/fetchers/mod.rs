@@ -2,7 +2,10 @@
 //! Diskless partitions have one more, so that a download never delays other topics.
 //!
 //! If the key is not set, the number follows the load (`scaling.rs`). Each partition has a *home* among the leader's
-//! fetchers, but the first fetcher copies all partitions while that is enough.
+//! fetchers, but the first fetcher copies all partitions while that is enough. The partitions are then *merged*, and
+//! otherwise *spread*. A leader's `Pool` knows which of the two applies.
+//!
+//! A fetcher's *window* is the response size that its measured rate and round trip time call for.
 
 mod download;
 mod fetcher;
@@ -132,7 +135,7 @@ pub struct FetcherParts {
     pub downloads: Option<Arc<Downloads>>,
 }
 
-/// What the publisher and one fetcher share.
+/// What one fetcher shares with the other fetchers, and with the metadata publisher, which assigns the partitions.
 #[derive(Debug, Default)]
 struct Mailbox {
     is_diskless: bool,
@@ -160,7 +163,7 @@ impl Mailbox {
         self.changed.notify_one();
     }
 
-    /// The fetcher for the partitions whose home this is, given the result of [`Table::only_fetcher`].
+    /// Returns this fetcher, or the only fetcher while the partitions are merged. Diskless partitions are never merged.
     fn or_merged(self: &Arc<Self>, only_fetcher: Option<&Arc<Mailbox>>) -> Arc<Mailbox> {
         only_fetcher.filter(|_| !self.is_diskless).unwrap_or(self).clone()
     }
@@ -285,7 +288,8 @@ impl Fetchers {
         self.reconfigure(settings);
     }
 
-    /// Fetches a partition from this leader from now on.
+    /// Fetches a partition from this leader, in this leader epoch, from now on. A fetcher is represented by its
+    /// `Mailbox`, and applies what is posted there asynchronously.
     pub fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         let key = (partition.topic_id(), partition.number());
         let mut table = self.table.lock();
@@ -293,17 +297,20 @@ impl Fetchers {
             return;
         }
 
-        // A partition that stays with this leader also stays with its fetcher, so that two fetchers never write to it
-        // at once.
+        // `current` is this leader's fetcher that may still write to the partition. It keeps the partition for now, so
+        // that two fetchers never write to it at once. A diskless partition always goes to the leader's fetcher for
+        // those.
         let current = table.current_fetcher(&key, leader).filter(|_| !Diskless::of(partition).is_on());
         let home = match (&current, table.assigned.get(&key)) {
-            // It keeps the home that it has.
+            // The partition is still assigned to that fetcher, and keeps the home that it has.
             (Some(current), Some(assigned)) if Arc::ptr_eq(current, &assigned.mailbox) => assigned.home.clone(),
-            // Its removal is still pending. While the partitions are spread, that fetcher becomes its home.
+            // The partition was taken from that fetcher, which has not applied the removal yet. While the partitions
+            // are spread, that fetcher becomes its home.
             (Some(current), _) if table.only_fetcher(leader).is_none() => current.clone(),
             _ => self.next_fetcher(&mut table, leader, partition),
         };
-        // The partition belongs to `target`. If another fetcher has it, that one hands it over between two fetches.
+        // The partition belongs to `target`, which is its home or, while the partitions are merged, the first fetcher.
+        // If another fetcher has it, that one hands it over between two fetches.
         let target = home.or_merged(table.only_fetcher(leader).as_ref());
         let mailbox = current.unwrap_or_else(|| target.clone());
         if !Arc::ptr_eq(&mailbox, &target) {
@@ -313,7 +320,8 @@ impl Fetchers {
         let followed = (partition.clone(), epoch);
         let assigned = Assigned { leader, followed: followed.clone(), home, mailbox: mailbox.clone() };
         if let Some(previous) = table.assigned.insert(key, assigned) {
-            // If the fetcher stays the same, the next line replaces this removal.
+            // If the fetcher stays the same, the next line replaces this removal. The fetcher of a former leader is not
+            // awaited, because the log rejects writes in the old epoch.
             previous.mailbox.post(key, None);
         }
         mailbox.post(key, Some(followed));
@@ -331,6 +339,7 @@ impl Fetchers {
         let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
             let mailbox = Arc::new(Mailbox { is_diskless, ..Mailbox::default() });
             let fetcher = Fetcher::new(self.parts.clone(), leader, mailbox.clone(), self.table.clone(), pool);
+            // The fetchers are spread over the node's runtimes.
             self.tasks.spawn_spread(fetcher.run());
             mailbox
         });
@@ -389,7 +398,8 @@ impl Fetchers {
         assigned.home = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
         let mailbox = assigned.home.or_merged(table.only_fetcher(assigned.leader).as_ref());
         if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
-            // The leader epoch stays, so it does not keep the previous fetcher from writing.
+            // The leader epoch stays the same, so the log would still accept writes of the previous fetcher. This waits
+            // until that one has stopped writing.
             assigned.mailbox.take_away(key);
             mailbox.post(key, Some(assigned.followed.clone()));
             assigned.mailbox = mailbox;

@@ -1,4 +1,7 @@
 //! `Pool`: what the fetchers of one leader share to change their number.
+//!
+//! The `Scaler` decides whether the partitions are *merged* on one fetcher, or *spread* over all. One is the cheapest.
+//! Several are faster if the work exceeds one core, or if round trips to the leader are slow.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,7 +22,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// Starts again with merged partitions, or fixes the number of fetchers.
+    /// With `is_adaptive`, starts again with all partitions on one fetcher. Otherwise the number of fetchers is fixed.
     pub(super) fn reset(&self, is_adaptive: bool) {
         let thresholds = if tasks::is_simulated() { Thresholds::SIMULATED } else { Thresholds::REAL };
         *self.scaler.lock() = is_adaptive.then(|| Scaler::new(thresholds));
@@ -35,9 +38,8 @@ impl Pool {
         self.scaler.lock().as_ref().is_some_and(|scaler| !scaler.is_spread())
     }
 
-    /// Returns true if the fetcher's next fetch should be a probe.
-    /// Passes the measurements of a fetch to the scaler, which may change the number of fetchers. A probe is a fetch
-    /// that the leader does not park, so that it shows the round trip time.
+    /// Passes the measurements of a fetch to the scaler, which may change the number of fetchers. Returns true if the
+    /// next fetch should be a probe: one that the leader does not park, so that it shows the round trip time.
     pub(super) fn note_round(&self, leader: NodeId, round: &Round, now: Duration) -> bool {
         let mut guard = self.scaler.lock();
         let Some(scaler) = guard.as_mut() else { return false };

@@ -121,8 +121,7 @@ impl Scaler {
         self.is_spread
     }
 
-    /// Takes a round that has just ended.
-    /// Returns the change that it causes, if any.
+    /// Takes a round that has just ended, and returns the change that it causes, if any.
     pub(super) fn note_round(&mut self, round: &Round, now: Duration) -> Option<Change> {
         let Some(need) = self.measure(round, now) else { return self.merge_if_quiet(now) };
         self.needed_at = now;
@@ -143,12 +142,13 @@ impl Scaler {
         round.bytes > 0 && self.distance.take_probe(now)
     }
 
-    /// Feeds a round to all meters. Returns why one fetcher is not enough, or `None` if it is.
+    /// Feeds a round to all meters. Returns why one fetcher is not enough, or `None` if it is. The order of the reasons
+    /// matters only for the log line, because each of them spreads the partitions.
     fn measure(&mut self, round: &Round, now: Duration) -> Option<Need> {
         // The load of spread fetchers counts double, so they stay spread down to half of the load that spread them.
         let weight: u32 = if self.is_spread { 2 } else { 1 };
-        // Short rounds of several fetchers would add up to slow rounds of one.
-        // So spread fetchers count all their work, and a single fetcher counts only its slow rounds.
+        // Spread fetchers count all their work, because their short rounds would add up to slow rounds of one. A single
+        // fetcher counts only its slow rounds.
         let work = if self.is_spread || round.work >= SLOW_ROUND { round.work } else { Duration::ZERO };
 
         let is_burst = self.burst.note(u64::from(weight) * round.bytes as u64, self.thresholds.burst_bytes, now);
@@ -218,8 +218,8 @@ impl WorkMeter {
     }
 }
 
-/// Finds out whether the round trip is long. Any quick response shows that it is not, but a slow one may have been
-/// parked, so that only probes count against the leader.
+/// Finds out whether the round trip is long. Any quick response shows that it is not. A slow response counts only if
+/// the fetch was a probe, because the leader may have parked any other.
 #[derive(Debug, Default)]
 struct DistanceMeter {
     slow_probes: u32,

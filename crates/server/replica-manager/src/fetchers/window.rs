@@ -33,12 +33,13 @@ impl FetchWindow {
         self.last_response_bytes
     }
 
-    /// The leader may have delayed the response, so only the minimum counts.
+    /// Records the time to a response's first byte. The leader may have parked the fetch, so only the minimum counts.
     pub(super) fn note_round_trip(&mut self, time: Duration) {
         self.round_trip = Some(self.round_trip.map_or(time, |known| known.min(time)));
     }
 
-    /// The records of a response have been appended. The rate includes all waits, so a throttle keeps the window small.
+    /// Recomputes the window after a response was appended. The rate includes all waits, so a throttle keeps the window
+    /// small.
     pub(super) fn note_response(&mut self, bytes: usize, now: Instant) {
         self.last_response_bytes = bytes;
         let previous = self.last_response.replace(now);
@@ -61,7 +62,7 @@ impl DownloadWindow {
         self.bytes
     }
 
-    /// A download has ended, with 0 bytes if it has failed.
+    /// Adjusts the window after a download. `bytes` is 0 if it has failed, which resets the window.
     pub(super) fn note_download(&mut self, bytes: usize, elapsed: Duration) {
         let measured = bytes_within(Self::TARGET, bytes, elapsed);
         // A small download is mostly latency, which says nothing against a larger window.

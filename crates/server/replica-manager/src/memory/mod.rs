@@ -68,6 +68,8 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// Builds the tree with the limits in the settings. An account counts the bytes in use for one purpose against a
+    /// limit.
     pub fn of(settings: &Settings) -> Memory {
         let limit = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
         let threads = runtime::worker_count().max(1);
@@ -75,13 +77,17 @@ impl Memory {
 
         let connections = node.child("connections", limit(key!("vltava.connection.memory.bytes")));
         let request_limit = settings.request_memory_bytes().max(1) as usize;
+        // In these accounts, requests above `USUAL_REQUEST` wait in the child named `large`, where they do not block
+        // small ones.
         let requests =
             |name, large| connections.add(name, Account::with_large_queue(request_limit, USUAL_REQUEST, large));
         let responses = |name| connections.child(name, limit(key!("vltava.answer.memory.bytes")));
 
-        // Half of the work memory is for large work, a quarter is divided among the threads, and a quarter is for the
-        // controller.
+        // Work memory is what a request takes for a moment, as for decompressing a batch. A quarter is divided among
+        // the threads. Half is for large work, which exceeds a thread's part and runs one piece at a time. The last
+        // quarter is for the controller.
         let work_limit = limit(key!("vltava.work.memory.bytes"));
+        // `read_mostly` is for a count that changes rarely and is read often.
         let large_work = node.add("large_work", Account::read_mostly(work_limit / 2));
         let work = WorkScheduler::new(work_limit / 4 / threads, large_work);
 
@@ -89,7 +95,8 @@ impl Memory {
         let log_limits = LogLimits {
             producer_bytes: limit(key!("vltava.producer.memory.bytes")),
             index_bytes,
-            // Tail caches borrow the index memory that is unused.
+            // A tail cache holds a log's last small writes for readers at the log end. It may grow only while the
+            // indexes and the tail caches together stay within this limit.
             tail_bytes: index_bytes / 8 * 7,
             segments: limit(key!("vltava.max.segments")),
         };

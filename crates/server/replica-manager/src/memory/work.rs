@@ -75,7 +75,7 @@ impl WorkScheduler {
     }
 
     /// Large requests queue here before they take the turn. They then wait without blocking their threads, and the
-    /// memory that the previous one has left can be freed meanwhile.
+    /// memory that the previous one has left can be freed meanwhile. Other nodes (`is_peer`) have their own queue.
     pub async fn queue_large(&self, is_peer: bool) -> MutexGuard<'_, ()> {
         self.queues[usize::from(is_peer)].lock().await
     }
@@ -83,6 +83,7 @@ impl WorkScheduler {
     /// Runs large work when no other thread does. The caller must hold no lock. Its thread blocks: if a new thread took
     /// over its other tasks, a flood of large requests would create hundreds, each with memory of its own.
     pub fn run_large<T>(&self, work: impl FnOnce() -> T) -> T {
+        // A task that this thread has just woken moves to another worker, or it would wait until the work ends.
         runtime::share_woken_task();
         let _turn = self.turn.lock();
         // Only the holder of the turn uses the account. A nested call gets no permit, and uses that of its caller.

@@ -14,7 +14,7 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// Counts a successful authentication.
+    /// Counts a successful authentication, or with `is_renewal` a re-authentication.
     pub fn succeeded(&self, is_renewal: bool, can_renew: bool) {
         let count = if is_renewal { &self.renewed } else { &self.succeeded };
         count.add(1);

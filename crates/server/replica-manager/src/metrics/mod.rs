@@ -60,6 +60,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
+    /// All counters start at zero. Only those of `refusals` are registered in `registry` here.
     pub fn new(registry: Registry) -> Metrics {
         Metrics {
             requests: Requests::default(),

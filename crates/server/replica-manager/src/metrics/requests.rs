@@ -33,8 +33,8 @@ pub struct Answered {
 #[derive(Debug)]
 pub struct Requests(Vec<OnceLock<Box<OfApi>>>, FetchKinds);
 
-/// The Fetch requests of clients, and those of other nodes. The slot of Fetch has only the errors and the late sends,
-/// and a page adds the two kinds to it.
+/// The Fetch requests of clients, and those of other nodes. The ordinary slot of Fetch has only the errors and the late
+/// sends, and `print` adds the two kinds to it.
 type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl Requests {
         self.answered_to(false, api, answered);
     }
 
-    /// The same for a request of a client or of another node.
+    /// Records a completed request. `is_peer` means that another node has sent it, which matters only for Fetch.
     pub fn answered_to(&self, is_peer: bool, api: Api, answered: &Answered) {
         let Some(of_api) = self.of(api) else { return };
         let counts = if api == Api::Fetch { self.fetches(is_peer) } else { of_api };
@@ -87,7 +87,7 @@ impl Requests {
         self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(Api::Fetch)))
     }
 
-    /// Counts the error codes of a response, given its [`wire::Message::each_error`].
+    /// Counts the error codes of a response. `each_error` calls its argument with each code other than NONE.
     pub fn count_errors(&self, api: Api, each_error: impl FnOnce(&mut dyn FnMut(i16))) {
         let mut is_faulty = false;
         each_error(&mut |code| {
@@ -222,6 +222,8 @@ impl OfApi {
         }
     }
 
+    /// Prints the counts, sizes and times under the names of Kafka's `RequestMetrics`. `request` is the value of the
+    /// label `request`: the API's name, `FetchConsumer` or `FetchFollower`.
     fn print(&self, request: &str, page: &mut Page) {
         const GROUP: &str = "kafka_network_requestmetrics";
         for (version, count) in self.versions.iter().enumerate().filter(|(_, count)| count.value() > 0) {

@@ -9,7 +9,7 @@ use types::Str;
 
 /// The maximum number of distinct kinds of clients. Further kinds share one entry.
 const MAX_KINDS: usize = 1_000;
-/// Names and versions are truncated to this many characters.
+/// Names and versions are truncated to this many bytes.
 const MAX_NAME_CHARS: usize = 64;
 
 /// Open connections by listener, name and version.
@@ -34,6 +34,7 @@ pub struct Introduced {
 impl Software {
     /// Registers the software that a client reports.
     pub fn introduce(&self, listener: &Arc<str>, name: &str, version: &str) -> Introduced {
+        // The handler of ApiVersions accepts only ASCII names and versions, so the cut never splits a character.
         let short = |text: &str| Str::from(text.get(..MAX_NAME_CHARS).unwrap_or(text));
         let mut kinds = self.0.lock();
         let mut kind = Kind { listener: listener.clone(), name: short(name), version: short(version) };

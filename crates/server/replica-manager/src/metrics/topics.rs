@@ -47,7 +47,8 @@ pub struct TopicCounts {
 }
 
 impl TopicCounts {
-    /// Returns each counter with Kafka's name for it.
+    /// The counters that `print` shows, each with the name of its metric in Kafka's `BrokerTopicMetrics`. The names are
+    /// in lower case and lack `PerSec`.
     fn named(&self) -> [(&'static str, &Counter); 9] {
         [
             ("messagesin", &self.messages_in),
@@ -70,7 +71,7 @@ impl TopicCounts {
         self.console_bytes_out.add(others.console_bytes_out.value());
     }
 
-    /// Was the topic never used?
+    /// Are all counters that `print` shows zero?
     pub fn is_zero(&self) -> bool {
         self.named().iter().all(|(_, count)| count.value() == 0)
     }

@@ -26,13 +26,13 @@ pub struct Unacknowledged {
 }
 
 impl Partition {
-    /// Waits until the records may be acknowledged.
+    /// Waits until the records may be acknowledged, and then returns `ErrorCode::None`. Any other code is their error.
     pub async fn wait_for_isr_and_disk(self: &Arc<Partition>, records: Unacknowledged, deadline: Instant) -> ErrorCode {
         let Unacknowledged { term, end, needs_isr, mut needs_disk } = records;
 
         if needs_isr {
             match self.wait_for_commit(term, end, deadline).await {
-                // The ISR may have shrunk since the append.
+                // `vltava.durability` can require an fsync for a small ISR, which may have shrunk since the append.
                 Ok(in_sync) => needs_disk |= self.context.durability.needs_sync(in_sync),
                 Err(code) => return code,
             }
@@ -41,6 +41,7 @@ impl Partition {
             return ErrorCode::None;
         }
 
+        // `synced` waits until the records before `end` are fsynced. `epoch_in` is `None` once the term has ended.
         match self.synced(end, deadline).await {
             // After the term, other records may be at these offsets, and the fsync fails if the replica was removed.
             ErrorCode::None | ErrorCode::KafkaStorageError if self.epoch_in(term).is_none() => {
@@ -76,8 +77,8 @@ impl Partition {
         self.commits.wait(end, || self.commit_state(term, end).is_some()).await;
     }
 
-    /// `None` while the records are not committed and still can be.
-    /// Otherwise the result has the size of the ISR that has committed them, or the error for the producer.
+    /// The size of the ISR that has committed the records, or the error for the producer. `None` while they are not
+    /// committed and still can be.
     #[inline]
     fn commit_state(&self, term: Term, end: Offset) -> Option<Result<usize, ErrorCode>> {
         match &*self.role.lock() {
@@ -104,6 +105,7 @@ impl Partition {
     pub fn acknowledged_end(&self, term: Term) -> Option<Offset> {
         let role = self.role.lock();
         let Role::Leader(current, leader) = &*role else { return None };
+        // The disk counts if `vltava.durability` requires it for this ISR, or if a flush rule of the topic is due.
         let needs_disk = self.context.durability.needs_sync(leader.in_sync().len())
             || self.log.needs_sync(self.context.clock.now_ms());
         let on_disk = if needs_disk { self.log.synced_offset() } else { Offset::MAX };

@@ -6,7 +6,10 @@
 //! - Enough followers fetch the partition that the controller would not move it (`controller/reachability.rs`).
 //!
 //! Otherwise the response waits until they hold again, or until every possible successor has the records. So a late
-//! probe costs a round of replication and no error, and a cut costs at most the records of one lease.
+//! probe costs a round of replication and no error, and a network cut costs at most the records of one lease.
+//!
+//! A *probe* is the exchange in which the controller gives that confirmation. A *term* is one leadership of this
+//! broker.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -48,7 +51,7 @@ impl AckLease {
         }
     }
 
-    /// `Duration::MAX` turns the lease off.
+    /// Extends the lease up to this time of the monotonic clock. `Duration::MAX` turns the lease off.
     pub fn renew(&self, until: Duration) {
         self.until.store(millis(until), Ordering::Release);
     }
@@ -61,6 +64,7 @@ impl AckLease {
         self.until.load(Ordering::Relaxed) != u64::MAX || self.is_suspended.load(Ordering::Relaxed)
     }
 
+    /// Whether the lease is valid at this time. The canary is a deliberate bug that only tests turn on.
     pub fn holds(&self, now: Duration) -> bool {
         millis(now) < self.until.load(Ordering::Acquire) && !self.is_suspended.load(Ordering::Relaxed)
             || canary::planted("lease-never-expires")
@@ -68,7 +72,8 @@ impl AckLease {
 }
 
 impl Partition {
-    /// Must the acknowledgement of these records pass [`Partition::ack_lease_state`]? If not, it counts as given.
+    /// Must the acknowledgement of these records wait for `ack_lease_state`? If the lease is off, this also records
+    /// them as acknowledged.
     #[inline]
     pub fn needs_ack_lease(&self, records: Unacknowledged) -> bool {
         let is_enabled = self.context.lease.acks.is_enabled();
@@ -80,15 +85,18 @@ impl Partition {
     }
 
     /// The error code for the producer, or `None` while the response must wait.
+    /// `records` were appended in `term`, and `end` is the offset after them. With `needs_isr` (`acks=all`), the caller
+    /// has already waited until the ISR has them.
     pub fn ack_lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
         let lease = &self.context.lease.acks;
         let Unacknowledged { term, end, needs_isr, .. } = records;
-        // Read before the role, because a new lease starts after the metadata that has ended the term.
+        // The lease is read before the role. A new lease starts only after the metadata that has ended the term is
+        // applied, so in this order it is never taken for a lease of the old term.
         let holds = lease.holds(now);
         match &*self.role.lock() {
             Role::Leader(current, leader) if *current == term => {
-                // The records are safe if a follower in the ISR has confirmed them, if the lease holds, or if every
-                // replica that could be elected has them.
+                // The records are safe if a follower in the ISR has confirmed them (`acks=all` with an ISR of two or
+                // more), if the lease holds, or if every replica that could be elected has them.
                 let is_safe = needs_isr && leader.in_sync().len() > 1
                     || holds && has_enough_followers(leader, lease.follower_timeout, now)
                     || self.successors(leader).all(|successor| successor.log_end >= end);
@@ -97,7 +105,8 @@ impl Partition {
                 }
                 is_safe.then_some(ErrorCode::None)
             }
-            // The term has ended, but the records were committed on a follower too before that.
+            // The term has ended. The records were below its last high watermark, and the ISR had a follower, so that
+            // follower has them too.
             Role::Follower { last_term: Some(ended), .. }
                 if ended.term == term && ended.high_watermark >= end && ended.in_sync > 1 =>
             {
@@ -121,7 +130,8 @@ impl Partition {
         }
     }
 
-    /// Follows a truncation of the log that ended at `from`. A restarted broker does not know what it has acknowledged.
+    /// Reports the records with `acks=1` that a truncation has removed. `from` is the log end before it. A restarted
+    /// broker does not know what it has acknowledged, and reports nothing.
     pub(super) fn report_lost_acks(&self, from: Offset) {
         let first_offset = self.log_end();
         // The acknowledged end falls to the new log end. The records between that and its old value are lost.
@@ -142,9 +152,9 @@ impl Partition {
     }
 }
 
-/// The controller replaces a leader that would be left alone or below `min.insync.replicas`, if the ISR is large enough
-/// for another member to do better.
-/// Returns true if the controller has no such reason.
+/// Returns true unless a lack of responsive followers would make the controller replace this leader. The controller
+/// does that if the leader would be left alone or below `min.insync.replicas`, and the ISR is large enough for another
+/// member to do better.
 fn has_enough_followers(leader: &Leader, timeout: Duration, now: Duration) -> bool {
     let required = leader.controller_min_in_sync().max(2);
     // The leader itself is the additional member.

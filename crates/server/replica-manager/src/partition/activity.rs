@@ -14,7 +14,7 @@ pub struct Activity {
     pub high_watermarks: Flag,
     /// The publisher has applied metadata to a replica.
     pub roles: Flag,
-    /// Other brokers have taken over, and this one cannot apply that.
+    /// Other brokers have taken over this one's partitions, but its own metadata still sends clients here.
     pub is_replaced: AtomicBool,
     /// A topic may have `flush.ms` or `flush.messages`.
     pub flush_rules: Flag,

@@ -32,6 +32,8 @@ impl Default for Lease {
 
 impl Lease {
     /// A lease without a limit until its first renewal.
+    /// `follower_timeout` is for the acknowledgement lease: the time without a fetch after which a follower that lacks
+    /// records counts as cut off.
     pub fn new(follower_timeout: Duration) -> Lease {
         let acks = AckLease::new(follower_timeout);
         Lease { by_heartbeat: AtomicU64::new(u64::MAX), by_probe: AtomicBool::new(true), acks }
@@ -42,7 +44,8 @@ impl Lease {
         self.by_heartbeat.store(millis(until), Ordering::Relaxed);
     }
 
-    /// The failure detector ends the lease earlier. It decides when, because it can tell silence from its own pause.
+    /// Sets whether the failure detector upholds the lease. It ends the lease earlier than the session does, and
+    /// decides when, because it can tell silence from its own pause.
     pub fn set_by_probe(&self, holds: bool) {
         self.by_probe.store(holds, Ordering::Relaxed);
     }
@@ -60,6 +63,7 @@ impl Partition {
     /// The replicas that the controller could elect instead of this one.
     pub(super) fn successors<'l>(&self, leader: &'l Leader) -> impl Iterator<Item = &'l Follower> + use<'l> {
         let any_can_lead = self.can_elect_outside_isr();
+        // Without an election outside the ISR, only the followers for which the high watermark waits can lead.
         leader.followers().iter().filter(move |follower| any_can_lead || leader.awaits(follower.node))
     }
 
@@ -74,15 +78,18 @@ impl Partition {
     /// here.
     fn is_still_leader(&self, leader: &Leader) -> bool {
         let now = self.context.clock.monotonic();
+        // A canary is a deliberate bug that only tests turn on.
         if self.context.lease.holds(now) || types::canary::planted("lease-never-expires") {
             return true;
         }
+        // A follower counts as fetching while the partition is in a fetch session that it has used recently.
         let mut successors = self.successors(leader);
         let Some(absent) = successors.find(|successor| !self.replica_fetches.is_fetched_by(successor.node, now)) else {
             return true;
         };
         static LINE: RateLimitedLog = RateLimitedLog::new();
-        // All partitions lose the lease together, so one line stands for them.
+        // All partitions lose the lease together, so one line a minute stands for them. `left_out` is the number of
+        // suppressed lines.
         LINE.log_up_to(1, now, |left_out| {
             tracing::warn!(
                 partition = %self, follower = absent.node, left_out,

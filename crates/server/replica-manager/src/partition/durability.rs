@@ -65,6 +65,7 @@ impl Partition {
 
     /// Waits until the records before `end` are fsynced.
     pub async fn synced(self: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
+        // A canary is a deliberate bug that only tests turn on.
         if self.log.synced_offset() >= end || canary::planted("acknowledged-before-sync") {
             return ErrorCode::None;
         }
@@ -136,15 +137,16 @@ impl Partition {
     }
 }
 
-/// Starts the fsyncs that [`thread_handover::SyncRequests::request`] has left to the caller.
+/// Starts the requested fsyncs of logs in one directory. A few logs are fsynced directly. Many share a *round*, which
+/// is one fsync of the directory's journal.
 fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
-    // A round, which is one fsync of the journal for many logs, would skip these: they have rolled or have too much new
-    // data.
+    // A round would skip these logs, because they have rolled or have too much new data.
     for partition in partitions.extract_if(.., |partition| partition.log.bypasses_journal()) {
         sync_alone(partition, directory);
     }
 
     let Some(context) = partitions.first().map(|partition| partition.context.clone()) else { return };
+    // `prefers_journal` is true if a round is faster than a direct fsync even for that log alone.
     match context.sync_turns.schedule(directory, partitions, |partition| partition.log.prefers_journal()) {
         Next::Alone(partitions) => sync_each_alone(partitions, directory),
         Next::Round(round) => tasks::spawn_blocking(move || sync_in_rounds(&context, round, directory)),
@@ -183,20 +185,23 @@ fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     }
 }
 
-/// Runs rounds of a directory's journal for as long as many logs wait.
+/// Runs rounds for as long as many logs wait. A round writes the new data of several logs to their directory's journal,
+/// so that one fsync makes them all durable. `round` has the logs of the first one.
 fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, directory: usize) {
-    // The requests of one read from a socket arrive while this thread wakes up.
+    // Further logs may have requested an fsync while this thread was starting, and join the first round.
     round.extend(context.sync_turns.arrivals(directory));
     loop {
         let logs: Vec<_> = round.iter().map(|partition| partition.log.clone()).collect();
         let result = storage::sync_through_journal(&logs);
-        // The journal fills up unless this flush runs, on another thread.
+        // A flush fsyncs the logs that depend on the journal's older file, and frees that file. Without it the journal
+        // fills up.
         if let Some(flush) = result.flush {
             // A failure takes the directory offline, which reports it.
             tasks::spawn_blocking(move || drop(flush.run()));
         }
 
-        // A log that the round has skipped is fsynced directly. One with further requests joins the next round.
+        // A round skips a log with a new segment or much new data, and all logs if the journal is full or has failed.
+        // Those are fsynced directly. A log with further requests needs another fsync.
         let mut again = Vec::new();
         for (partition, is_durable) in round.into_iter().zip(result.is_durable) {
             if !is_durable {
@@ -206,6 +211,8 @@ fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, di
             }
         }
 
+        // `end_round` adds the logs that have arrived meanwhile, and chooses between another round and direct fsyncs.
+        // `Wait` leaves this thread nothing to do.
         match context.sync_turns.end_round(directory, again, |partition| partition.log.prefers_journal()) {
             Next::Round(next) => round = next,
             Next::Alone(rest) => return sync_each_alone(rest, directory),

@@ -47,8 +47,10 @@ impl AppendError {
             AppendError::Batch(error) => error.code(),
             AppendError::Schema(error) => error.code(),
             AppendError::Storage(error) => error.code(),
+            // Producers do not retry this error, and the topic stays read-only until it is promoted.
             AppendError::Mirrored(_) => ErrorCode::PolicyViolation,
             AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
+            // Producers retry NOT_ENOUGH_REPLICAS, which suits a backlog of uploads too.
             AppendError::NotEnoughReplicas { .. } | AppendError::UploadBacklog => ErrorCode::NotEnoughReplicas,
         }
     }

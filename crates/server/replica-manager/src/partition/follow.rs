@@ -17,9 +17,11 @@ use super::{AppendError, LogStart, Partition, compacted_copy};
 /// What a leader's response says about its log, with Vltava's private tagged fields decoded.
 struct LeaderLog {
     high_watermark: Offset,
+    /// The log start offset, with the deliberate deletion that explains it if there is one.
     start: LogStart,
+    /// The offset below which the leader's compaction may have removed tombstones and transaction markers.
     purged: Purged,
-    /// Apache Kafka and earlier versions send none.
+    /// The offsets below which the log may have gaps. Apache Kafka and earlier versions send none.
     gap_limits: Option<GapLimits>,
 }
 
@@ -38,13 +40,15 @@ impl LeaderLog {
 impl Partition {
     /// Where this replica's log ends, for a fetch in this leader epoch.
     pub fn position(&self, leader_epoch: LeaderEpoch) -> Position {
+        // The fetch confirms only a log start offset that this replica has stored.
         let log_start = self.stored_log_start();
         let fetch_offset = self.log_end();
         let last_fetched_epoch = self.log.latest_epoch().filter(|_| fetch_offset > 0).unwrap_or(NO_EPOCH);
         Position { leader_epoch, fetch_offset, last_fetched_epoch, log_start }
     }
 
-    /// Appends fetched batches, and takes over the leader's high watermark and log start offset.
+    /// Appends fetched batches, and takes over the leader's high watermark and log start offset. `fetched` is the
+    /// partition's part of the response, and `directory` is the log directory that has this replica.
     pub fn append_fetched(
         &self,
         epoch: LeaderEpoch,
@@ -59,16 +63,19 @@ impl Partition {
         let records = (!records.is_empty() && space.is_ok()).then_some(records);
 
         let appended = self.as_follower(epoch, || {
-            // The log may first have to start again, for example because the leader has purged tombstones beyond its
-            // end. The response is then outdated.
+            // The log may first have to be emptied and copied again. For example, if the leader has purged tombstones
+            // beyond this log's end, this replica would keep deleted keys. The response is then outdated.
             if self.reconcile_with_leader(directory, records, leader.start, leader.purged)? == FetchedData::Discard {
                 return Ok(());
             }
 
             if let Some(records) = records {
+                // With the gap limits, the follower distinguishes legitimate gaps in the offsets from lost records.
                 self.append_from_leader(epoch, records, leader.gap_limits, leader.high_watermark)?;
+                // A follower learns only one fetch later that records are committed. So a truncation saves a copy of
+                // those below this end if the replica has left the ISR, and so may have missed that.
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
-                // What a replica copies to catch up is no traffic of the partition.
+                // The records that a replica copies to catch up do not count as the partition's write traffic.
                 if self.is_in_isr() {
                     self.count_written(records.len());
                 }
@@ -77,8 +84,9 @@ impl Partition {
             self.follow_log_start(leader.start)
         });
 
-        // Also after an error, because consumers may read from this follower.
+        // This wakes the parked fetches, also after an error, because consumers may read from this follower.
         if (self.high_watermark(), self.log_start()) != before {
+            // The flag makes the periodic task write the checkpoint of the high watermarks.
             self.context.activity.high_watermarks.raise();
             self.waiters.wake();
             // The canary is a deliberate bug that only tests enable.
@@ -88,8 +96,10 @@ impl Partition {
         }
 
         appended?;
-        // A replica that was offline for the controller until its first fetch can come online.
+        // A log can count as offline for the controller until the leader has responded to its first fetch. This
+        // reports such a replica, which brings it online.
         self.note_fetched();
+        // A lack of disk space is returned last, after the offsets have been applied.
         Ok(space?)
     }
 
@@ -145,7 +155,8 @@ impl Partition {
         })
     }
 
-    /// Runs a write under the write gate, if this replica follows in this leader epoch.
+    /// Runs a write under the write gate, which is the lock on the replica's writes, if this replica follows in this
+    /// leader epoch. If the disk is slow, this thread first hands off its other tasks.
     pub fn as_follower(
         &self,
         epoch: LeaderEpoch,
@@ -158,7 +169,7 @@ impl Partition {
                 return Err(AppendError::NotLeader);
             }
             let written = write();
-            // `vltava-run` lists the log's segments, and must follow a roll or a truncation, also after an error.
+            // The file `vltava-run` lists the segments, and must follow a roll or a truncation, also after an error.
             self.log.record_end();
             Ok(written?)
         })

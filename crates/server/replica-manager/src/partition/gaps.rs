@@ -15,9 +15,9 @@ pub fn to_field(limits: GapLimits) -> GapLimitsField {
     GapLimitsField { known: limits.known, inherited: limits.inherited }
 }
 
-/// A log's limits. Inherited gaps count as known if `cleaner-offset-checkpoint` shows an earlier compaction.
-/// A log may have gaps below `known` for a known reason, such as compaction. Below `inherited`, its records come from a
-/// broker that does not record gaps, so a gap there may be a loss.
+/// A log's gap limits. Below `known`, it may have gaps for a known reason, such as compaction. Below `inherited`, its
+/// records come from a broker that does not record gaps, so a gap there may be a loss. Inherited gaps count as known if
+/// `cleaner-offset-checkpoint` shows an earlier compaction.
 pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimits, StorageError> {
     let mut limits = log.gap_limits()?;
     if let Some(directory) = directory.filter(|_| limits.known < limits.inherited)
@@ -31,6 +31,7 @@ pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimit
 impl Partition {
     /// The limits that go with the records from this offset on. They are omitted where a follower assumes no gap
     /// either (`assumed_limits`), which keeps the field out of nearly all responses.
+    /// They are also omitted if they cannot be read.
     pub fn gap_limits_from(&self, offset: Offset) -> Option<GapLimits> {
         let limits = self.log.gap_limits().ok()?;
         let log_end = self.log_end();
@@ -43,7 +44,8 @@ impl Partition {
         self.log.options().compact || self.has_foreign_batches()
     }
 
-    /// Appends fetched batches, unless they have a gap that the leader's log cannot have.
+    /// Appends fetched batches, unless they have a gap that the leader's log cannot have. `leader_limits` and
+    /// `high_watermark` are from the leader's Fetch response.
     pub(super) fn append_from_leader(
         &self,
         epoch: LeaderEpoch,
@@ -60,7 +62,8 @@ impl Partition {
             }
             Some(limits)
         })?;
-        // The gap is accepted, but it may be a loss, so it is compared with the other replicas.
+        // The gap is accepted, but it has no known reason and may be a loss. So this wakes the scrubber, the background
+        // check of the logs, which compares the gap with the other replicas.
         if let Some(offset) = unexplained {
             self.note_inherited_gap(offset);
         }

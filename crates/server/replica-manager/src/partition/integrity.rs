@@ -12,7 +12,7 @@ use super::Partition;
 /// The findings about one replica.
 #[derive(Debug, Default)]
 pub(super) struct Integrity {
-    /// By base offset, with the kind of read that shows the corruption.
+    /// The corrupt segments by base offset, each with the rule for gaps under which a read shows the corruption.
     corrupt: BTreeMap<Offset, Gaps>,
     is_replaceable: bool,
     /// The start of a gap without a known cause that a leader has sent, or that a read has passed.
@@ -39,21 +39,23 @@ impl Partition {
         }
     }
 
-    /// Starts the repair of the segment with this base offset.
-    /// `gaps` says whether a read of it must treat every gap as lost records.
+    /// Records that the segment with this base offset is corrupt, and wakes the task that repairs it. `gaps` is the
+    /// rule under which a read shows the corruption: `Gaps::Rejected` treats every gap in the offsets as lost records,
+    /// and `Gaps::Allowed` accepts those that compaction may have left.
     pub fn note_corruption(&self, segment: Offset, gaps: Gaps, error: &dyn Display) {
         let mut integrity = self.integrity.lock();
-        // A known finding is replaced only by a stricter one.
+        // A known finding is replaced only by a stricter one, and `Allowed` is less than `Rejected`.
         if integrity.corrupt.get(&segment).is_none_or(|known| *known < gaps) {
             integrity.corrupt.insert(segment, gaps);
             self.note_alert();
+            // The flag shows without the lock that `corrupt` is not empty.
             self.damaged.store(true, Ordering::Relaxed);
             self.context.activity.corruption.notify_one();
             tracing::error!(partition = %self, segment, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
         }
     }
 
-    /// Has a gap compared with the other replicas now, and not only when the scan reaches it.
+    /// Wakes the scrubber, so that it compares a gap with the other replicas before its scan reaches the gap.
     pub(super) fn note_inherited_gap(&self, offset: Offset) {
         self.integrity.lock().inherited_gap.get_or_insert(offset);
         self.context.activity.corruption.notify_one();
@@ -63,7 +65,7 @@ impl Partition {
         self.integrity.lock().inherited_gap.take()
     }
 
-    /// The segment was repaired or deleted.
+    /// Removes the finding for a segment that was repaired or deleted.
     pub fn forget_corruption(&self, segment: Offset) {
         let mut integrity = self.integrity.lock();
         integrity.corrupt.remove(&segment);
@@ -84,8 +86,8 @@ impl Partition {
         self.context.activity.directories.notify_one();
     }
 
-    /// The size that the ISR must have without this replica before it is given up. A consumer would skip a hole that
-    /// the log has inherited, so that is worse than an ISR that is too small for a while.
+    /// The number of other ISR members that must exist before this replica's log is given up and fetched again. One is
+    /// enough if the log has a hole: consumers would skip it, which is worse than an ISR that is too small for a while.
     pub fn others_needed(&self) -> usize {
         let has_hole = self.integrity.lock().corrupt.values().any(|gaps| *gaps == Gaps::Rejected);
         if has_hole { 1 } else { self.min_in_sync() }
@@ -95,8 +97,9 @@ impl Partition {
         self.is_damaged() && self.integrity.lock().is_replaceable
     }
 
-    /// The log's last epoch, for an election in `current`. No leader has written that epoch or a later one yet, but a
-    /// flipped bit in the last batch can give it to the log, which would then win against longer ones.
+    /// The epoch to report as the log's last one for an election in `current`: `last`, or else the highest epoch below
+    /// `current`. No leader has written `current` or a later epoch yet. But a flipped bit in the last batch can give
+    /// one to the log, which would then win against longer logs.
     pub fn plausible_epoch(&self, last: LeaderEpoch, current: LeaderEpoch) -> Result<LeaderEpoch, StorageError> {
         // Mirrored batches keep the epochs of their source.
         if last < current || self.has_foreign_batches() {

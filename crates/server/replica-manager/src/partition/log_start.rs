@@ -97,6 +97,7 @@ impl Partition {
         } else if leader.offset > own {
             // Fetches confirm the old log start offset until the new one is on the disk.
             self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
+            // The log start offset does not pass this replica's high watermark.
             self.log.advance_log_start(leader.offset.min(self.high_watermark()))?;
         }
         // A deletion says that a leader has removed records that retention would keep. A new one must be stored too.
@@ -106,25 +107,31 @@ impl Partition {
         Ok(())
     }
 
-    /// Copies the records before the leader's log start offset if the leader may have lost them. The controller marks
-    /// the other replicas as LOST when it elects an incomplete log, and they then await their first fetch.
+    /// Before a follower adopts its leader's log start offset, saves the records before it in a copy for the operator,
+    /// if the leader may have lost them.
+    ///
+    /// That is possible only while the follower awaits its first fetch. When the controller elects an incomplete log,
+    /// it marks the other replicas as LOST, and they stay offline until the leader has responded to a fetch.
     pub(super) fn keep_lost_start(&self, directory: &LogDirectory, leader: LogStart) -> Result<(), StorageError> {
         if !self.awaits_first_fetch() {
             return Ok(());
         }
         let end = leader.offset.min(self.log_end());
-        // Records that a leader has deleted on purpose are not lost.
+        // A deletion records that a leader has removed the records before its offset on purpose.
         let is_deleted = leader.deletion.is_some_and(|deletion| deletion.offset >= end);
         if end <= self.local_start() || is_deleted {
             return Ok(());
         }
 
         tasks::block_in_place(|| {
+            // If the expiry cannot be checked, the records are copied.
             let has_expired = self.log.has_expired_before(end, self.context.clock.now_ms()).unwrap_or(false);
             // No copy is needed if retention allows the deletion, or if this log has lost the same segments.
+            // `missing_start_end` is the offset after the first segments, if their files were removed.
             if has_expired || self.log.missing_start_end().is_some_and(|first| first >= end) {
                 return Ok(());
             }
+            // `copy` is the directory of the copy, and `omitted_bytes` are those that did not fit on the disk.
             let (copy, omitted_bytes) = directory.keep_start(&self.log, end)?;
             tracing::error!(
                 target: "replication", partition = %self, from = self.local_start(), end, copy = %copy.display(), omitted_bytes,
@@ -143,7 +150,7 @@ impl Partition {
         self.followed_start.stored.load(Ordering::Relaxed) != Offset::MAX
     }
 
-    /// Follows [`LogDirectory::store_log_starts`].
+    /// Call it after the directory has stored the log start offset. Fetches may then confirm it.
     pub(crate) fn note_stored_log_start(&self) {
         self.followed_start.stored.store(Offset::MAX, Ordering::Relaxed);
     }
@@ -152,17 +159,20 @@ impl Partition {
         *self.followed_start.later.lock()
     }
 
-    /// Takes the next step, unless the role has changed since this leader epoch.
+    /// Records the result of a check that began in this leader epoch; `None` means that nothing is missing. It does
+    /// nothing if the epoch has changed, or if no later start is noted.
     pub fn set_later_start(&self, epoch: types::LeaderEpoch, next: Option<LaterStart>) {
         let mut later = self.followed_start.later.lock();
         if later.is_some() && self.leader_epoch() == epoch {
             *later = next;
+            // This makes the health checks examine the partitions, and wakes the task that reports the replica's
+            // directory to the controller.
             self.note_alert();
             self.context.activity.directories.notify_one();
         }
     }
 
-    /// Another leader has another log start offset, and reports it in its first response.
+    /// Call it when the leader changes. The new one has its own log start offset, and reports it in its first response.
     pub(super) fn forget_later_start(&self) {
         if self.followed_start.later.lock().take() == Some(LaterStart::Replaceable) {
             self.context.activity.directories.notify_one();
@@ -185,13 +195,16 @@ impl Partition {
             tracing::info!(target: "replication", partition = %self, from = before, to = self.log_start(),
                 "moved the log start offset past records that an earlier leader deleted or that have expired");
             self.announce_log_start();
+            // This notifies the backup in the object store, which must record the new offset.
             self.log_start_moved();
             directory.store_log_starts(std::slice::from_ref(&self.log)).map_err(|error| error.code())?;
         }
         adopted.map_err(|error| error.code())
     }
 
-    /// The high watermark is no limit here: it may wait for this follower, and only committed records are ever deleted.
+    /// Advances the log start offset over the records that the follower's deletion covers, and over those that have
+    /// expired. The high watermark is no limit here: it may wait for this follower, and only committed records are ever
+    /// deleted.
     fn delete_like(&self, follower: LogStart) -> Result<(), StorageError> {
         let is_ahead = |offset: Offset| (self.log_start() + 1..=self.log_end()).contains(&offset);
         // The follower's deletion applies only to the records that it covered. After an unclean election, records of a

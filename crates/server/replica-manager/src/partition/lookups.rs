@@ -66,8 +66,8 @@ impl Partition {
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 
-    /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends
-    /// with the log.
+    /// On the leader, returns the largest epoch that is not above `epoch`, and its end offset. The current
+    /// epoch ends with the log. A negative or a future epoch gives −1 and −1.
     ///
     /// The log knows only the epochs that have records, so the leader's own epoch and its start are added here.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Result<(LeaderEpoch, Offset), ErrorCode> {
@@ -80,28 +80,34 @@ impl Partition {
             return Ok((NO_EPOCH, NO_OFFSET));
         }
 
+        // The current epoch starts at the log end at the election. Batches that a mirror has since copied from another
+        // cluster keep the source's lower epochs, so they move that start forward.
         let start = self.start_of_own_records(current, start);
-        // Read first: an append can add the current epoch to the log at any time.
-        // `latest` is the log's last epoch, if the requested one is later.
+        // `latest` is the log's last epoch, if the requested one is later. It is read first, because an append can add
+        // the current epoch to the log at any time.
         let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
         let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;
         let log_start = self.log_start();
         Ok(match end.epoch {
+            // The canary is a deliberate bug that only tests turn on.
             NO_EPOCH if types::canary::planted("empty-epoch-unknown") => (NO_EPOCH, NO_OFFSET),
             // No record of an earlier epoch is left.
             _ if start <= log_start => (epoch, log_start),
-            // The log has no end for the epoch, so it lasted until the current one started.
+            // The log has no record of the epoch or of a later one, so its last epoch lasted until the current one
+            // started.
             NO_EPOCH => (latest.unwrap_or(epoch), start),
+            // An earlier epoch cannot end after the start of the current one, although the log may report its own end.
             found => (found, end.end_offset.min(start)),
         })
     }
 
     /// Advances the log start offset, and returns the new one. −1 means the high watermark.
     pub fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
+        // `NO_EPOCH` accepts any leader epoch.
         self.check_leader(NO_EPOCH)?;
         let is_marker = false;
-        // Records cannot be deleted from a topic that is only compacted, or from a mirror's read-only
-        // copy.
+        // Records cannot be deleted from a topic that is only compacted, or from a mirror's read-only copy. That copy
+        // makes an exception only for transaction markers.
         if !self.rules.load().deletes || self.check_writable(is_marker).is_err() {
             return Err(ErrorCode::PolicyViolation);
         }
@@ -118,7 +124,7 @@ impl Partition {
         Ok(self.log.log_start_offset())
     }
 
-    /// The producers in the log's producer state.
+    /// The producers in the log's producer state; none if that cannot be read.
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.log.active_producers().unwrap_or_default()
     }
@@ -140,9 +146,9 @@ impl Partition {
     }
 }
 
-/// Searches a batch. If it decompresses to a large size, the search is repeated as large work. A stored batch is read
-/// whatever its size.
-/// `within` runs the search with a limit on the decompressed bytes.
+/// Runs a search by timestamp. `within` does the search with a limit on the decompressed bytes. If a batch exceeds
+/// that, the search is repeated without a limit, because a stored batch must be readable whatever its size. Only one
+/// thread at a time runs such large work.
 fn search(
     work: &WorkScheduler,
     within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,

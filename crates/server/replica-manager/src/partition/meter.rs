@@ -13,11 +13,13 @@ use super::Partition;
 const BUCKETS: u32 = 24;
 const WRITTEN: usize = 0;
 const SERVED: usize = 1;
+/// The part of the served bytes that went to consumers that have chosen this broker for its rack.
+const IN_RACK: usize = 2;
 
 /// The counters of a replica.
 #[derive(Debug)]
 pub(super) struct Meter {
-    bytes: [AtomicU64; 2],
+    bytes: [AtomicU64; 3],
     opened: Duration,
     /// Absent until the replica has had traffic.
     history: Mutex<Option<Box<History>>>,
@@ -28,22 +30,22 @@ pub(super) struct Meter {
 pub struct Measured {
     /// Per second, during the last one to two samples.
     pub recent: [f32; 2],
-    /// During the window.
-    pub means: [Mean; 2],
+    /// During the window: written, served because this replica leads, and served because of its rack.
+    pub means: [Mean; 3],
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Reading {
     at: Duration,
-    bytes: [u64; 2],
+    bytes: [u64; 3],
 }
 
 #[derive(Debug)]
 struct History {
     last: Reading,
     before_last: Reading,
-    /// Each with its start in seconds, the oldest first. They take 500 bytes.
-    buckets: VecDeque<(u32, [Mean; 2])>,
+    /// Each with its start in seconds, the oldest first. They take 700 bytes.
+    buckets: VecDeque<(u32, [Mean; 3])>,
 }
 
 impl Meter {
@@ -52,14 +54,15 @@ impl Meter {
     }
 
     fn read(&self, now: Duration) -> Reading {
-        Reading { at: now, bytes: [WRITTEN, SERVED].map(|index| self.bytes[index].load(Ordering::Relaxed)) }
+        Reading { at: now, bytes: [WRITTEN, SERVED, IN_RACK].map(|index| self.bytes[index].load(Ordering::Relaxed)) }
     }
 
-    /// `is_observing` says for each counter whether this replica would have seen the partition's traffic.
+    /// Adds the traffic since the last sample to the history. `is_observing` says for each counter whether this replica
+    /// would have seen the partition's traffic.
     fn sample(&self, now: Duration, window: Duration, is_observing: impl FnOnce() -> [bool; 2]) {
         let reading = self.read(now);
         // A replica without any traffic needs no history.
-        if reading.bytes == [0; 2] {
+        if reading.bytes == [0; 3] {
             return;
         }
         let is_observing = is_observing();
@@ -78,10 +81,11 @@ impl Meter {
         history.before_last = std::mem::replace(&mut history.last, reading);
     }
 
-    /// The traffic up to now, including what has not been sampled yet.
+    /// The traffic up to now, including what has not been sampled yet. `window` is the time that the means cover, and
+    /// `is_observing` is as for `sample`. The history is not changed.
     fn measure(&self, now: Duration, window: Duration, is_observing: [bool; 2]) -> Measured {
         let reading = self.read(now);
-        if reading.bytes == [0; 2] {
+        if reading.bytes == [0; 3] {
             return Measured::default();
         }
         let stored = self.history.lock();
@@ -94,6 +98,7 @@ impl Meter {
             }
         };
 
+        // A `Mean` has bytes and the observed seconds, so adding both gives the mean over all buckets.
         let mut means = history.since_last(reading, is_observing);
         for (_, bucket) in history.buckets.iter() {
             add(&mut means, *bucket);
@@ -108,28 +113,28 @@ impl Meter {
 }
 
 impl History {
-    /// The interval of the samples, in which the first traffic has come.
+    /// The time between two samples. The first traffic counts as having come within the last such interval.
     const INTERVAL: Duration = Duration::from_secs(10);
 
-    /// The idle time before the first traffic counts. Otherwise a short burst would look like a steady load.
+    /// Creates the history at the first traffic. The idle time before that counts, or a short burst would look like a
+    /// steady load.
     fn new(opened: Duration, now: Duration, window: Duration, is_observing: [bool; 2]) -> History {
-        let last = Reading { at: now.saturating_sub(History::INTERVAL).max(opened), bytes: [0; 2] };
+        let last = Reading { at: now.saturating_sub(History::INTERVAL).max(opened), bytes: [0; 3] };
         let mut buckets = VecDeque::with_capacity(BUCKETS as usize + 1);
         // The buckets are filled with idle time, from the start of the window or the opening of the replica on.
         let mut start = now.saturating_sub(window).max(opened);
         while start < last.at {
             let end = (start + (window / BUCKETS).max(History::INTERVAL)).min(last.at);
-            buckets
-                .push_back((start.as_secs() as u32, is_observing.map(|observes| observed(0, end - start, observes))));
+            buckets.push_back((start.as_secs() as u32, observed([0; 3], end - start, is_observing)));
             start = end;
         }
         History { last, before_last: last, buckets }
     }
 
-    fn since_last(&self, reading: Reading, is_observing: [bool; 2]) -> [Mean; 2] {
+    fn since_last(&self, reading: Reading, is_observing: [bool; 2]) -> [Mean; 3] {
         let time = reading.at.saturating_sub(self.last.at);
-        [WRITTEN, SERVED]
-            .map(|kind| observed(reading.bytes[kind].saturating_sub(self.last.bytes[kind]), time, is_observing[kind]))
+        let bytes = [WRITTEN, SERVED, IN_RACK].map(|kind| reading.bytes[kind].saturating_sub(self.last.bytes[kind]));
+        observed(bytes, time, is_observing)
     }
 }
 
@@ -137,12 +142,19 @@ fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
 }
 
-/// The time counts towards the mean only if this replica would have seen the traffic.
-fn observed(bytes: u64, time: Duration, is_observing: bool) -> Mean {
-    Mean { bytes: bytes as f32, seconds: if is_observing { time.as_secs_f32() } else { 0.0 } }
+/// The parts of [`Measured::means`] for a period. The time counts towards a partition's means only if this replica would
+/// have seen the traffic. Consumers that read in their own rack stay with this replica when the leader changes, so
+/// their bytes are kept apart. A follower has no other consumers.
+fn observed([written, served, in_rack]: [u64; 3], time: Duration, [is_in_isr, is_leader]: [bool; 2]) -> [Mean; 3] {
+    let mean = |bytes: u64, is_observing: bool| Mean {
+        bytes: bytes as f32,
+        seconds: if is_observing { time.as_secs_f32() } else { 0.0 },
+    };
+    let in_rack = if is_leader { in_rack } else { served };
+    [mean(written, is_in_isr), mean(served.saturating_sub(in_rack), is_leader), mean(in_rack, true)]
 }
 
-fn add(sums: &mut [Mean; 2], more: [Mean; 2]) {
+fn add(sums: &mut [Mean; 3], more: [Mean; 3]) {
     for (sum, more) in sums.iter_mut().zip(more) {
         sum.add(more);
     }
@@ -155,10 +167,13 @@ impl Partition {
         self.meter.bytes[WRITTEN].fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts records that a consumer has fetched.
+    /// Counts records that a consumer has fetched. `is_in_rack` says that it reads from this broker because of its rack.
     #[inline]
-    pub fn count_served(&self, bytes: usize) {
+    pub fn count_served(&self, bytes: usize, is_in_rack: bool) {
         self.meter.bytes[SERVED].fetch_add(bytes as u64, Ordering::Relaxed);
+        if is_in_rack {
+            self.meter.bytes[IN_RACK].fetch_add(bytes as u64, Ordering::Relaxed);
+        }
     }
 
     /// All bytes that [`Partition::count_written`] has counted.
@@ -207,6 +222,16 @@ mod tests {
             assert!((990..1_050).contains(&measured.means[WRITTEN].rate()), "hour {hour}: {measured:?}");
             assert_eq!(measured.recent, [0.0; 2]);
         }
+    }
+
+    #[test]
+    fn reads_in_the_rack_do_not_follow_the_leadership() {
+        let meter = Meter::new(Duration::ZERO);
+        meter.bytes[SERVED].fetch_add(5_000, Ordering::Relaxed);
+        meter.bytes[IN_RACK].fetch_add(4_000, Ordering::Relaxed);
+        let rates = |is_leader| meter.measure(Duration::from_secs(10), DAY, [true, is_leader]).means.map(Mean::rate);
+        assert_eq!(rates(true), [0, 100, 400]);
+        assert_eq!(rates(false), [0, 0, 500]);
     }
 
     #[test]

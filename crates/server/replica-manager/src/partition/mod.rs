@@ -79,7 +79,7 @@ pub struct PartitionContext {
     pub clock: Clock,
     pub durability: Durability,
     pub sync_turns: SyncTurns<Arc<Partition>>,
-    /// Takes a partition each time that it has a new pending ISR change, of which it has one at a time.
+    /// Gets a partition each time that its leader proposes an ISR change. A partition has one pending change at a time.
     pub isr_changes: UnboundedSender<Arc<Partition>>,
     pub activity: Arc<Activity>,
     /// Writes check this themselves, so no task visits the partitions when it expires.
@@ -128,6 +128,8 @@ impl fmt::Debug for Partition {
 }
 
 impl Partition {
+    /// A replica that starts as a follower without a leader. `directory` is the index of its log's directory among
+    /// `log.dirs`, and `rules` is what the topic's configuration says about appends.
     pub fn new(
         topic_id: types::Uuid,
         log: Arc<Log>,
@@ -135,10 +137,11 @@ impl Partition {
         rules: Arc<TopicRules>,
         context: Arc<PartitionContext>,
     ) -> Partition {
-        // A replica starts as a follower without a leader, and retention deletes nothing above its log start offset.
+        // The leader determines a follower's log start offset, so local retention must delete nothing above it.
         log.set_follows_leader(true);
         Partition {
             name: log.partition().clone(),
+            // The records up to this offset are from earlier processes, whose checkpointed high watermark can be stale.
             truncations: truncation::Truncations::new(log.log_end_offset()),
             followed_start: log_start::FollowedStart::default(),
             meter: meter::Meter::new(context.clock.monotonic()),

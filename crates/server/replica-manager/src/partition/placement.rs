@@ -16,6 +16,7 @@ pub(super) struct Placement {
     is_in_isr: AtomicBool,
     has_adding_replicas: AtomicBool,
     has_eligible_replicas: AtomicBool,
+    becomes_only_replica: AtomicBool,
     allows_unclean_election: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
@@ -39,14 +40,16 @@ struct BalancerMove {
 }
 
 impl Partition {
-    /// Applies the partition's registration on this broker; `None` if the replica is being removed.
+    /// Applies the partition's registration, its entry in the metadata, on the broker `node`. It is `None` if the
+    /// replica is being removed.
     pub fn set_placement(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
         let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
         has_eligible_replicas.store(
             registration.is_some_and(|registration| !registration.eligible_leader_replicas.is_empty()),
             Ordering::Relaxed,
         );
-        // Without a registration, no leader epoch counts as clean.
+        // Every leader after the epoch `clean_since` had all committed records, which `MAX` claims of none. With
+        // `has_doubtful_election`, the leader of that epoch itself may have lacked some.
         self.placement
             .clean_since
             .store(registration.map_or(LeaderEpoch::MAX, |registration| registration.clean_since), Ordering::Relaxed);
@@ -58,7 +61,13 @@ impl Partition {
             registration.is_some_and(|registration| !registration.adding_replicas.is_empty()),
             Ordering::Relaxed,
         );
-        // A reassignment is the balancer's if it has a reason.
+        let becomes_only_replica = registration.is_some_and(|registration| {
+            let mut others = registration.replicas.iter().filter(|id| **id != node);
+            registration.is_reassigning() && others.all(|id| registration.removing_replicas.contains(id))
+        });
+        self.placement.becomes_only_replica.store(becomes_only_replica, Ordering::Relaxed);
+        // The balancer is the part of the controller that moves replicas to even out the load. Only its reassignments
+        // have a `balancer_reason`, and they have a throttle of their own.
         self.set_balancer_move(node, registration.filter(|registration| registration.balancer_reason.is_some()));
     }
 
@@ -102,11 +111,13 @@ impl Partition {
         self.with_balancer_move(|moving| moving.is_added_here).unwrap_or(false)
     }
 
-    /// The part of the bytes sent to a new replica that counts towards the balancer's throttle.
-    /// That is the backlog: what is sent beyond the bytes that producers have written meanwhile.
+    /// The part of the bytes sent to a new replica that counts towards the balancer's throttle. That is the backlog:
+    /// what is sent beyond the bytes that producers have written meanwhile. Without a move of the balancer, all bytes
+    /// count.
     pub fn backlog_in_sent(&self, bytes: usize) -> usize {
         let written = self.written_bytes();
         let backlog = self.with_balancer_move(|moving| {
+            // The credit grows with the first argument, and `spend` returns the part of `bytes` that it does not cover.
             // Each new replica needs its own copy of the new records.
             moving.credit.spend(written.saturating_mul(moving.adding.len() as u64), bytes as u64)
         });
@@ -115,6 +126,7 @@ impl Partition {
 
     /// An estimate of the same on the new replica, which knows the leader's new records only by their offsets.
     pub(crate) fn backlog_in_fetched(&self, bytes: usize, offsets: u64, high_watermark: u64) -> usize {
+        // Here the credit grows with the leader's high watermark.
         let backlog = self.with_balancer_move(|moving| moving.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
         // The backlog in offsets is converted to bytes by the average record size of this fetch.
         (bytes as u128 * u128::from(backlog) / u128::from(offsets.max(1))) as usize
@@ -155,6 +167,11 @@ impl Partition {
         self.placement.has_adding_replicas.load(Ordering::Relaxed)
     }
 
+    /// Will the running reassignment remove all other replicas?
+    pub(crate) fn becomes_only_replica(&self) -> bool {
+        self.placement.becomes_only_replica.load(Ordering::Relaxed)
+    }
+
     /// Applies `unclean.leader.election.enable`.
     pub fn set_allows_unclean_election(&self, allows: bool) {
         self.placement.allows_unclean_election.store(allows, Ordering::Relaxed);
@@ -189,6 +206,7 @@ impl Partition {
     pub(super) fn note_fetched(&self) {
         if self.awaits_first_fetch() {
             self.placement.awaits_first_fetch.store(false, Ordering::SeqCst);
+            // The replica's directory can now be reported to the controller, which brings the replica online.
             self.context.activity.directories.notify_one();
         }
     }

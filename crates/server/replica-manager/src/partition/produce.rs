@@ -2,6 +2,8 @@
 //!
 //! [`Partition::queue`] validates a batch, checks the role and assigns offsets. [`Partition::write_queued`] then writes
 //! all queued batches, so the requests that arrive together on a connection cost one write for each partition.
+//!
+//! The *write gate* is the partition's lock for each append and each change of role.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -80,7 +82,7 @@ impl QueuedBatch {
         self.conversion
     }
 
-    /// Where it is, after [`Partition::write_queued`].
+    /// The batch's position in the log, or the error of its write. Call it after [`Partition::write_queued`].
     #[inline]
     pub fn written(self) -> Result<AppendedBatch, AppendError> {
         let info = self.queued.written()?;
@@ -90,6 +92,7 @@ impl QueuedBatch {
             end_offset: info.last_offset + 1,
             log_append_time_ms: info.log_append_time_ms,
             log_start_offset: info.log_start_offset,
+            // The retry of a batch that the log already has adds no records.
             records: if info.duplicate { 0 } else { self.records },
             repacked: self.repacked,
         })
@@ -97,7 +100,8 @@ impl QueuedBatch {
 }
 
 impl Partition {
-    /// Queues a producer's batch. [`Partition::write_queued`] must follow. A transaction's first batch needs a guard.
+    /// Queues a producer's batch. [`Partition::write_queued`] must follow. A transaction's first batch needs the guard
+    /// from `begin_verification`. `work` limits the memory that decompression may take.
     ///
     /// After `SchemaError::Unknown`, the caller must look the schemas up and call this again.
     #[inline]
@@ -109,13 +113,15 @@ impl Partition {
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
         let needs_isr = from.acks == -1;
-        // The check that counts is under the write gate. This one only spares a long validation.
+        // The role, and with `acks=all` the size of the ISR, are checked under the write gate. This earlier check only
+        // spares a long validation.
         if records.len() > SMALL_BATCH_BYTES {
             self.check_role_early(records, needs_isr)?;
         }
 
         let rules = self.rules.load();
-        // Without a `compression.type`, only a batch with wrong offsets is recompressed, which is not worth the clock.
+        // A recompression is timed only if the topic has its own `compression.type`. Otherwise only a batch with wrong
+        // offsets is recompressed, which does not justify reading the clock for every batch.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
         let batch = match &rules.schemas {
             // The first attempt has the memory limit that every thread may use at once. `None` means that no schema ids
@@ -131,13 +137,15 @@ impl Partition {
             bytes: batch.size(),
         });
 
-        // The leader epoch is set under the write gate.
+        // The leader epoch is set under the write gate. `Origin::Client` makes the log run all its checks, including
+        // that of the sequence numbers.
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin: Origin::Client, guard };
+        // A term is an unbroken period in which this broker leads. A producer's batch is not bound to one.
         let any_term = None;
         self.queue_batch(any_term, needs_isr, &mut append, conversion)
     }
 
-    /// The same steps for a topic with schema validation.
+    /// Validates a batch as `queue` does, and also checks the schema ids of its records.
     #[inline(never)]
     fn validate_with_schemas(
         &self,
@@ -154,15 +162,21 @@ impl Partition {
         })?;
 
         checked.or_else(|error| {
-            // A follower or a mirror's copy reports that first, and starts no lookup.
+            // A follower or a mirror's read-only copy returns its own error instead, so that it starts no lookup.
             self.check_role_early(records, from.acks == -1)?;
+            // Only a transaction marker can pass on a read-only copy, and a producer's batch is none.
             let is_marker = false;
-            self.check_writable(is_marker)?;
+            self.check_writable(is_marker).inspect_err(|error| {
+                if let Ok(batch) = BatchView::parse(records) {
+                    self.note_unwritable(error, batch.header());
+                }
+            })?;
             Err(error.into())
         })
     }
 
-    /// Follows a failed validation. A batch that decompresses to more than the usual limit gets a second one.
+    /// Handles a failed validation. A batch that decompresses to more than a thread's own limit is validated again as
+    /// large work, which runs one piece at a time with a higher limit. Any other error is returned.
     #[cold]
     fn validate_again(
         &self,
@@ -197,9 +211,9 @@ impl Partition {
         Err(error)
     }
 
-    /// Starts to verify that a producer's transaction includes this partition; `None` if it is already open here.
-    /// With `adds`, the client uses version 2 of transactions, in which the verification also adds the partition.
-    /// `producer` is its id and its epoch.
+    /// Starts to verify that a producer's transaction includes this partition. Returns `None` if the transaction is
+    /// already open here, or if the verification is turned off. `producer` is its id and its epoch. With `adds`, the
+    /// client uses version 2 of transactions, in which the verification also adds the partition.
     pub fn begin_verification(
         &self,
         producer: (i64, i16),
@@ -222,6 +236,14 @@ impl Partition {
         self.log.record_rejected_batch(header.producer_id(), header.base_sequence());
     }
 
+    /// Follows an error of `check_writable`. A producer retries after `NotLeader`, but not on a read-only copy.
+    #[cold]
+    fn note_unwritable(&self, error: &AppendError, header: &Header) {
+        if matches!(error, AppendError::NotLeader) {
+            self.note_rejected(header);
+        }
+    }
+
     /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.
     #[inline(always)]
     fn queue_batch(
@@ -231,7 +253,7 @@ impl Partition {
         append: &mut Append,
         conversion: Option<Conversion>,
     ) -> Result<QueuedBatch, AppendError> {
-        // Other brokers have taken over, and this one has not been able to apply that.
+        // Other brokers have taken over, but this broker's metadata does not show that.
         if self.context.activity.is_replaced.load(Ordering::Relaxed) && self.log.is_slow() {
             // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
             self.note_rejected(append.batch.header());
@@ -265,20 +287,21 @@ impl Partition {
         let (term, epoch) = self.term_to_append(term, needs_isr).inspect_err(|_| self.note_rejected(header))?;
         // A diskless topic rejects batches while its uploads are too far behind.
         self.admit_bytes(append.batch.size()).inspect_err(|_| self.note_rejected(header))?;
-        // A mirror's read-only copy rejects local batches.
-        self.check_writable(header.is_control())?;
+        // A mirror's read-only copy rejects local batches, except for the marker of an open local transaction.
+        self.check_writable(header.is_control()).inspect_err(|error| self.note_unwritable(error, header))?;
 
         append.leader_epoch = epoch;
         Ok((term, self.log.queue(append)?))
     }
 
-    /// Writes the queued batches of all connections. If the high watermark moves, `readers` counts the woken fetches.
+    /// Writes the queued batches of all connections. `readers` counts the fetches that this wakes, which run before the
+    /// produce response is sent.
     pub fn write_queued(&self, readers: &Precedence) {
         self.write_log();
         self.log_has_grown(readers);
     }
 
-    /// The write alone. [`Partition::log_has_grown`] must follow.
+    /// Only writes the queued batches. [`Partition::log_has_grown`] must follow.
     pub fn write_log(&self) {
         self.log.write_queued();
     }
@@ -301,7 +324,8 @@ impl Partition {
         (rules.max_message_bytes.min(self.log.options().segment_bytes as usize), rules.compression)
     }
 
-    /// Appends a batch that this broker made itself. A coordinator names its term; a marker goes into any.
+    /// Appends and writes a batch that this broker made itself. With a term, it fails unless that term still lasts. A
+    /// coordinator names its term, and a transaction marker goes into any.
     pub fn append_own(
         &self,
         term: Option<Term>,
@@ -312,6 +336,7 @@ impl Partition {
         let batch = ValidatedBatch::trusted(batch)?;
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin, guard };
 
+        // As with `acks=all`, the append fails if the ISR is below `min.insync.replicas`.
         let needs_isr = true;
         let no_conversion = None;
         let queued = self.queue_batch(term, needs_isr, &mut append, no_conversion)?;
@@ -336,7 +361,8 @@ impl Partition {
     }
 }
 
-/// Validates a batch by the rules of its topic and its request, and decompresses at most this many bytes into memory.
+/// Validates a batch by the rules of its topic and its request. `max_unpacked_bytes` limits the decompressed bytes that
+/// are in memory at once. A batch that needs no recompression is streamed, and may decompress up to the large limit.
 #[inline]
 fn validate(
     records: &Bytes,

@@ -83,6 +83,7 @@ impl Partition {
         if read.is_err() && (self.log_start()..self.local_start()).contains(&offset) {
             return Err(ErrorCode::OffsetMovedToTieredStorage.into());
         }
+        // `note_damage` starts a repair if the error means corruption.
         let read = read.inspect_err(|error| self.note_damage(error))?;
         Ok(Read {
             is_cut: read.slice.is_some() && read.next_offset < read.log_end_offset,
@@ -120,8 +121,8 @@ impl Partition {
         })
     }
 
-    /// The log hands the worker's other tasks to another thread only if it misses the page cache. Doing that here for
-    /// all old records would start a thread for each consumer that catches up.
+    /// Reads from the log. The log itself hands the worker's other tasks to another thread if it misses the page cache.
+    /// Doing that here for all old records would start a thread for each consumer that catches up.
     fn read_log(
         &self,
         offset: Offset,
@@ -146,14 +147,18 @@ impl Partition {
         read()
     }
 
-    /// Ends a read of a corrupt segment before the first corrupt batch. Other reads check only the headers.
+    /// Shortens `read`, which starts at `offset`, to the batches whose checksums are valid, if it touches a segment
+    /// that is known to be corrupt. Fails if there is no such batch at its start. Other reads check only the headers.
     fn intact_prefix(&self, mut offset: Offset, mut read: ReadResult) -> Result<ReadResult, StorageError> {
         let Some(slice) = &mut read.slice else { return Ok(read) };
         let ends_after_offset = |base| self.log.segment_range(base).is_some_and(|segment| segment.end > offset);
+        // The map has the base offset of each corrupt segment, and its rule for gaps, which are offsets without a
+        // batch.
         let mut corrupt = self.corrupt_segments();
         corrupt.retain(|&base, _| base < read.next_offset && ends_after_offset(base));
-        // A hole that other replicas have shown must not be skipped either.
-        // So the strictest rule for gaps among the corrupt segments of this read applies.
+        // `Gaps::Allowed` tolerates a gap where compaction or another recorded cause may have left one. The greater
+        // `Gaps::Rejected` counts every gap as lost records. The stricter rule applies, because a hole that other
+        // replicas have shown must not be skipped. A read without a corrupt segment is returned as it is.
         let Some(gaps) = corrupt.into_values().max() else { return Ok(read) };
 
         let reason = loop {
@@ -163,10 +168,11 @@ impl Partition {
                     offset = next_offset;
                 }
                 Verified::Intact { records, next_offset } => {
+                    // The slice comes from the unchecked read, and must start with the same batches.
                     if records.is_empty() || !slice.read().is_ok_and(|bytes| bytes.starts_with(&records)) {
                         break format!("the search for offset {offset} ends at a corrupt batch");
                     }
-                    // The slice is cut to the verified batches.
+                    // The slice is cut to the verified batches. `bytes` is its copy in memory, which would be too long.
                     slice.length = records.len() as u32;
                     slice.bytes = None;
                     read.next_offset = next_offset;
@@ -186,7 +192,8 @@ impl Partition {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Reads records that this node wrote itself, whether they are committed or not.
+    /// Reads records that this node wrote itself, whether they are committed or not. The first batch is returned even
+    /// if it exceeds `max_bytes`.
     pub fn read_own(&self, offset: Offset, max_bytes: u32) -> Result<Option<FileSlice>, ErrorCode> {
         let read = self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd);
         read.inspect_err(|error| self.note_damage(error)).map(|read| read.slice).map_err(|error| error.code())
@@ -198,6 +205,7 @@ impl Partition {
         if last_fetched_epoch == NO_EPOCH {
             return Ok(());
         }
+        // `epoch_end` returns the largest epoch of this log that is not above the given one, and its end offset.
         match self.epoch_end(last_fetched_epoch)? {
             // The reader's epoch is unknown here, or is later than the current one.
             (NO_EPOCH, _) => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),

@@ -38,6 +38,7 @@ impl ReadData {
         let length = length.min(self.length() - from);
         let range = from as usize..(from + length) as usize;
         match self {
+            // A slice has `bytes` if its content is already in memory.
             ReadData::Local(slice) => ReadData::Local(FileSlice {
                 file: slice.file.clone(),
                 position: slice.position + u64::from(from),

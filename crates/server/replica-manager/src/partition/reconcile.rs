@@ -18,8 +18,10 @@ pub(super) enum FetchedData {
 }
 
 impl Partition {
-    /// Makes the log ready for a response of the leader. `records` is `None` if nothing will be appended. The caller
-    /// holds the write gate.
+    /// Makes the log ready for a fetch response of the leader. `records` is `None` if nothing will be appended.
+    /// `leader_start` has the leader's log start offset, and `leader_purged` the offset below which its compaction may
+    /// have removed tombstones and markers. The caller holds the write gate, the lock that orders writes and changes of
+    /// role.
     #[inline]
     pub(super) fn reconcile_with_leader(
         &self,
@@ -28,14 +30,17 @@ impl Partition {
         leader_start: LogStart,
         leader_purged: Purged,
     ) -> Result<FetchedData, StorageError> {
-        // The checkpoints must not stay above a truncated log end once new records take those offsets.
+        // After a truncation, the offsets in the checkpoint files are lowered before new records can take those
+        // offsets.
         self.checkpoint_truncation()?;
-        // If the leader may have lost the first records, they are saved before this log follows its start offset.
+        // If an incomplete log was elected, the leader may have lost the records before its start offset. They are then
+        // copied to a separate directory, before this log follows that offset and deletes them.
         self.keep_lost_start(directory, leader_start)?;
 
         let Some(records) = records else { return Ok(FetchedData::Apply) };
-        // The leader may have removed tombstones or markers beyond this log's end. The log must then adopt that state
-        // or start again.
+        // If the leader has removed tombstones or markers beyond this log's end, this log may keep values that they
+        // delete. The call then decides whether the log can continue or must start again empty. It returns false in
+        // that case, because this response may be older than the leader's compaction.
         if !self.follow_purged_offset(directory, leader_start.offset, leader_purged)? {
             return Ok(FetchedData::Discard);
         }

@@ -154,9 +154,11 @@ impl Partitions {
         all
     }
 
-    /// Adds partitions to a topic, and creates the topic's entry if it is new.
+    /// Adds partitions to a topic, and creates the topic's entry if its id is new. A partition replaces any earlier one
+    /// with its number.
     pub fn enter(&self, name: &Str, id: Uuid, partitions: Vec<Arc<Partition>>) {
         let _changing = self.changing.lock();
+        // The clone is cheap, because a `SharedMap` shares its unchanged parts with its clones.
         let mut index = Index::clone(&self.index.load());
         let topic = match index.by_id.get(&id) {
             Some(topic) => topic.clone(),
@@ -164,13 +166,15 @@ impl Partitions {
                 let partitions = ArcSwap::default();
                 let counts = TopicCounts::default();
                 let topic = Arc::new(Topic { name: name.as_str().into(), id, partitions, counts });
+                // A deleted topic of the same name may still be here. It stays in `by_id` until `remove`.
                 index.by_name.insert(topic.name.clone(), topic.clone());
                 index.by_id.insert(id, topic.clone());
                 topic
             }
         };
 
-        // Requests read the list without a lock, so a changed copy replaces it.
+        // Requests read the list without a lock, so a changed copy replaces it. It is indexed by partition number, and
+        // has `None` for the partitions without a local replica.
         let mut all = Vec::clone(&topic.partitions.load());
         for partition in partitions {
             let number = partition.number().max(0) as usize;

@@ -1,7 +1,10 @@
 //! The leader's side of replication: a follower's fetch acknowledges records, and an append wakes the parked fetches.
 //!
-//! A fetch session subscribes to its partitions once. An append marks its partition in each session, so that the work
-//! of a fetch follows the partitions that changed.
+//! A fetch session subscribes to its partitions once, each under a number that is its *slot*. An append marks its
+//! partition's slot in each session, so that the work of a fetch follows the partitions that changed.
+//!
+//! The *append lease* lets a leader take writes that it would acknowledge on its own. Without a controller, it holds
+//! only while the partition's possible successors still fetch from this broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,11 +45,11 @@ pub struct ChangedSlots {
 }
 
 impl ChangedSlots {
-    /// Notes a fetch for the leader's lease. It may have waited in a socket for any time, so it only shows that the
-    /// follower still followed after its previous fetch.
+    /// Notes a fetch for the leader's append lease. The fetch may have waited in a socket for any time, so it shows
+    /// only that the follower still followed after its previous fetch.
     pub fn note_fetch(&self, follower: NodeId, max_wait: Duration, now: Duration) {
         let mut last = self.last_fetch.lock();
-        // So the time counts from the previous fetch. It allows for both fetches to be parked, and the first fetch of a
+        // The time counts from the previous fetch, and allows for both fetches to be parked. So the first fetch of a
         // session does not count.
         let counts_until = last.map_or(Duration::ZERO, |previous| previous.at + 2 * max_wait + LEASE_GRACE);
         *last = Some(LastFetch { follower, at: now, counts_until });
@@ -126,6 +129,7 @@ impl Subscribers {
         }
     }
 
+    /// Marks the partition as changed in each session, which wakes the followers' parked fetches.
     pub(super) fn mark(&self) {
         if !self.has_any.load(Ordering::SeqCst) {
             return;
@@ -161,6 +165,7 @@ impl Partition {
         slot: u64,
         wants_high_watermark: bool,
     ) -> Subscription {
+        // The value is a setting of the broker, so it is the same for all sessions.
         self.replica_fetches.wants_high_watermark.store(wants_high_watermark, Ordering::Relaxed);
         let mut sessions = self.replica_fetches.sessions.lock();
         sessions.push(Subscriber { session: session.clone(), slot, marked_in_round: None });
@@ -170,7 +175,8 @@ impl Partition {
     }
 
     /// Counts a follower's fetch offset towards the high watermark and the ISR. Returns whether the follower is in the
-    /// ISR.
+    /// ISR. That is false also if the leader epoch has changed meanwhile, and the fetch is then ignored.
+    /// `leader_epoch` is the epoch in which the follower fetches, and `last_fetched_epoch` that of its last record.
     pub fn follower_fetched(
         self: &Arc<Partition>,
         fetch: &FollowerFetch,
@@ -180,8 +186,8 @@ impl Partition {
     ) -> Result<bool, ReadError> {
         self.check_follower_position(fetch, leader_epoch, last_fetched_epoch)?;
 
-        // The closure returns the new high watermark. Its move wakes the consumers and the Produce requests that wait
-        // for it.
+        // The closure runs under the lock on the role, if this broker still leads. It returns the high watermark if
+        // that has moved, which wakes the consumers and the Produce requests that wait for it.
         let mut is_in_sync = false;
         self.update_isr_and_high_watermark(|leader| {
             // The role was not locked during the check.
@@ -191,8 +197,10 @@ impl Partition {
             is_in_sync = leader.in_sync().contains(&fetch.node);
 
             let low_watermark = leader.low_watermark();
+            // This records the follower's offsets, and may propose to add it to the ISR.
             let high_watermark = leader.fetched(fetch, now);
-            // DeleteRecords waits for the low watermark, so its change wakes the waiters too.
+            // DeleteRecords waits for the low watermark, which is the followers' lowest log start offset. So its change
+            // is reported as a moved high watermark, to wake the waiters.
             high_watermark.or_else(|| (leader.low_watermark() != low_watermark).then(|| leader.high_watermark()))
         });
         Ok(is_in_sync)

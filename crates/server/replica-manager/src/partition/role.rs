@@ -1,7 +1,7 @@
 //! A replica's role, and the terms of its leadership.
 //!
-//! A change of role holds the write gate and flushes the queued appends. Every write checks the role under the same
-//! gate, so no batch of a deposed leader lands after the fetcher has started, and no fetched batch lands in a leader.
+//! A change of role holds the write gate, a mutex, and flushes the queued appends. Every write checks the role under
+//! it, so no batch of a deposed leader lands after the fetcher has started, and no fetched batch lands in a leader.
 
 use std::sync::Arc;
 
@@ -59,7 +59,8 @@ impl Role {
 }
 
 impl Partition {
-    /// Applies a registration in which this broker leads. Returns the term if it is a new one.
+    /// Applies `view`, the partition's registration in the metadata log, in which this broker leads. Returns the term
+    /// if it is a new one.
     pub fn become_leader(self: &Arc<Partition>, view: LeaderView) -> Option<Term> {
         let now = self.context.clock.monotonic();
         // The leader epoch is unchanged, so only the ISR or the replicas have changed.
@@ -69,11 +70,14 @@ impl Partition {
         }
 
         let gate = self.write_gate.lock();
+        // Batches that were queued in the previous leader epoch are written before the new one begins.
         self.log.write_queued();
-        // The follower's work ends: a pending truncation is checkpointed, and a log start offset above the old leader's
-        // no longer matters.
+        // If the follower has truncated its log, the checkpoint files are lowered to the new end before the first
+        // append.
         self.finish_following();
+        // A follower notes when its log starts later than its leader's. That comparison was with the previous leader.
         self.forget_later_start();
+        // From now on, retention may move this log's start.
         self.log.set_follows_leader(false);
         self.forget_epochs_above(view.epoch);
 
@@ -83,28 +87,33 @@ impl Partition {
         // A new leader epoch under the same leader continues the term.
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
-        // A diskless topic withholds the records from `released` on from its followers, until they are uploaded.
+        // A diskless topic can withhold the records from `released` on from its followers, until they are in the object
+        // store. Any other topic returns `None`, and withholds nothing.
         let released = self.before_leading(view.epoch, view.is_recovering).unwrap_or(end);
         let epoch = view.epoch;
         let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
         *role = Role::Leader(term, Box::new(leader));
         drop(role);
 
-        // A leader that has missed a mirror's switch appends the final markers before any other batch.
+        // A formerly mirrored topic needs final markers, which abort the source's open transactions. A replica that has
+        // missed them and wins an unclean election appends them before any other batch.
         let has_grown = self.append_opening_batches(epoch);
         drop(gate);
 
         // The high watermark is reported as moved, so that the log takes it and the waiters are woken.
         self.update_isr_and_high_watermark(|leader| Some(leader.high_watermark()));
         if has_grown {
+            // The argument lets a caller wait for the fetches that this wakes, which is not needed here.
             self.log_has_grown(&Precedence::default());
         }
+        // A diskless topic resumes its uploads.
         self.after_election();
         self.isr_changed();
         new_term
     }
 
-    /// A log that was copied into a recreated topic has higher epochs than its leader, and would reject every append.
+    /// Makes the log continue in `epoch` if its last epoch is higher. That happens to a log that was copied into a
+    /// recreated topic, which would otherwise reject every append.
     fn forget_epochs_above(&self, epoch: LeaderEpoch) {
         let Some(latest) = self.log.latest_epoch().filter(|latest| *latest > epoch) else { return };
         match self.log.begin_epoch(epoch) {
@@ -122,6 +131,7 @@ impl Partition {
         if !canary::planted("queue-outlives-leadership") {
             self.log.write_queued();
         }
+        // A follower's retention deletes nothing above the log start offset, which the leader determines.
         self.log.set_follows_leader(true);
         if epoch != self.leader_epoch() {
             self.forget_later_start();
@@ -138,10 +148,12 @@ impl Partition {
             Role::Follower { last_term, .. } => (false, *last_term),
         };
         *role = Role::Follower { leader, epoch, last_term };
+        // A diskless topic stops its uploads.
         self.before_following();
         drop((role, gate));
 
-        // All waiting Produce requests, consumers and followers must see the new role.
+        // All waiting Produce requests (`commits`), consumers (`waiters`) and followers (`replica_fetches`) must see
+        // the new role.
         self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
         self.replica_fetches.mark();
@@ -179,6 +191,8 @@ impl Partition {
 
         if let Some(offset) = committed {
             self.commits.wake_up_to(offset);
+            // The flag tells the broker that a high watermark may have moved. The last call wakes only the followers'
+            // fetches that wait for a new high watermark.
             self.context.activity.high_watermarks.raise();
             self.replica_fetches.mark_high_watermark();
         }
@@ -194,6 +208,7 @@ impl Partition {
         // not know yet how many of its records were acknowledged, so this covers the whole log. That includes a
         // partition with one replica, which had more during a reassignment.
         let is_last_copy = self.replicas().is_some_and(|replicas| replicas.in_sync == 1);
+        // `needs_sync(1)` is true if `acks=all` needs an fsync with an ISR of one.
         if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
             self.begin_sync_up_to(self.log_end());
         }
@@ -201,7 +216,7 @@ impl Partition {
 
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub fn log_has_grown(&self, readers: &Precedence) {
-        // `vltava-run` lists the log's segments, and must follow a roll.
+        // The file `vltava-run` lists the segments, and must follow a roll.
         self.log.record_end();
         // A diskless topic may withhold the records, and then replicates them after their upload.
         if !self.withhold_appended() {
@@ -214,6 +229,7 @@ impl Partition {
     pub fn replicate(&self, readers: &Precedence) {
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
+                // `released_end` is the offset up to which followers may fetch. The leader takes it as its log end.
                 leader.local_end(self.released_end(), || self.context.clock.monotonic());
                 let has_moved = self.log.advance_high_watermark(leader.high_watermark());
                 if has_moved {

@@ -34,13 +34,16 @@ impl Truncations {
 }
 
 impl Partition {
-    /// Removes the records from `offset` on. Those that are or may be committed are first copied to another directory.
+    /// Removes the records from `offset` on. `directory` is the log directory of this replica. Records that are or may
+    /// be committed are first saved in a copy there, for the operator.
     pub fn truncate(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
         let from = self.log_end();
+        // An offset at or beyond the log end removes nothing, so nothing needs a copy.
         if let Some(reason) = self.reason_to_keep(offset).filter(|_| (0..from).contains(&offset)) {
             self.keep_copy(directory, offset, reason)?;
-            // Compaction may have removed older values in favour of the records that are truncated now.
-            // So the whole log is fetched again. A member of the ISR keeps its log, because it could be elected.
+            // Compaction may have removed a key's older value because of a newer one that is about to be truncated.
+            // Then neither would remain, so the whole log is fetched again. A member of the ISR keeps its log, because
+            // it could be elected.
             if self.log.options().compact
                 && !self.is_in_isr()
                 && offset > self.log_start()
@@ -51,12 +54,13 @@ impl Partition {
             }
         }
 
+        // A failed truncation may have shortened the log too, so its error is returned only at the end.
         let result = self.log.truncate_to(offset);
-        // Records that this broker acknowledged with `acks=1` as the leader may be among them.
+        // This logs and counts any removed records that this broker had acknowledged with `acks=1` as the leader.
         self.report_lost_acks(from);
         if self.log_end() < from {
             self.note_truncation(directory);
-            // A former leader may truncate every partition that it led. Records that may be committed have a condition.
+            // The lines are limited, because a former leader may truncate every partition that it led.
             const MAX_LINES: u32 = 10;
             static LINES: observe::RateLimitedLog = observe::RateLimitedLog::new();
             let now = self.context.clock.monotonic();
@@ -65,15 +69,17 @@ impl Partition {
         result.map(drop)
     }
 
-    /// Records below this offset may have replaced older ones. A run that has skipped a segment leaves only gap limits.
+    /// The offset below which records may have replaced older ones. A compaction that has skipped a segment does not
+    /// show in the cleaner's checkpoint, but only in the gap limits.
     fn compacted_end(&self, directory: &LogDirectory) -> Result<Offset, StorageError> {
         let cleaned = directory.cleaned_offset(&self.name)?.unwrap_or(0);
         Ok(cleaned.max(self.log.gap_limits()?.known))
     }
 
-    /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader
-    /// from the ISR, which has all committed records. So has any leader after clean elections only.
     /// Returns why the records from this offset on must be copied, or `None` if they cannot have been committed.
+    ///
+    /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader
+    /// from the ISR, which has all committed records. So does any leader after a series of clean elections.
     fn reason_to_keep(&self, offset: Offset) -> Option<Truncation> {
         let is_below = |end: &AtomicI64| offset < end.load(Ordering::Relaxed);
         if offset < self.high_watermark() {
@@ -83,6 +89,7 @@ impl Partition {
         // without its knowledge.
         let is_unknown =
             is_below(&self.truncations.loaded_end) || (is_below(&self.truncations.fetched_end) && !self.is_in_isr());
+        // `canary::planted` enables a deliberate bug, with which a test build checks that the tests find it.
         if !is_unknown || canary::planted("truncation-trusts-high-watermark") {
             return None;
         }
@@ -94,7 +101,8 @@ impl Partition {
         if is_clean || self.has_foreign_source() {
             return None;
         }
-        // Snapshots of Apache Kafka and of earlier builds say nothing about elections, which were most likely clean.
+        // Only an election that the metadata shows as doubtful counts as an outage. The snapshots of Apache Kafka and
+        // of earlier builds say nothing about elections, which were most likely clean.
         Some(if self.has_doubtful_election() { Truncation::AfterOutage } else { Truncation::Unconfirmed })
     }
 
@@ -111,6 +119,7 @@ impl Partition {
         if self.log_start() == log_end || canary::planted("truncation-keeps-no-copy") {
             return Ok(());
         }
+        // `omitted_bytes` did not fit into the size limit of a copy.
         let (copy, omitted_bytes) = directory.keep_copy(&self.log, offset.max(self.log_start()), reason)?;
         let what = match reason {
             Truncation::Committed => "truncating committed records that the leader does not have",
@@ -151,13 +160,15 @@ impl Partition {
         self.truncations.is_pending.load(Ordering::Relaxed)
     }
 
-    /// Follows the truncations of a whole fetch response. After a failure, the next append tries again.
+    /// Lowers the checkpoints after the truncations of a whole fetch response. An error is ignored, because the next
+    /// append tries again.
     pub(crate) fn finish_truncation(&self) {
         let _gate = self.lock_write_gate();
         let _ = self.checkpoint_truncation();
     }
 
-    /// Precedes the first append after a truncation. The first partition of a directory does the work for all.
+    /// Lowers the directory's checkpoint files to the truncated log ends, before the first append after a truncation.
+    /// The first partition of a directory does the work for all.
     pub fn checkpoint_truncation(&self) -> Result<(), StorageError> {
         if self.has_pending_truncation() {
             let pending = self.truncations.pending.lock().clone();
@@ -176,8 +187,9 @@ impl Partition {
                 directory.fail(&error);
             }
         }
-        // An unfinished copy of a compacted log can have a purged offset above its end. This leader's own records will
-        // lack no tombstones, so it is lowered.
+        // The purged offset is the end of the range in which compaction may have removed tombstones. An unfinished copy
+        // of a compacted log can have one above its end. This leader's own records will lack no tombstones, so it is
+        // lowered. `NO_EPOCH` means that the next records come from no other leader.
         if self.log.options().compact
             && self.log_end() > 0
             && let Err(error) = self.cap_purged_offset(NO_EPOCH)

@@ -36,9 +36,11 @@ impl BrokerClient {
     }
 
     /// Sends one request. Gives up after `request.timeout.ms`, or as soon as the broker is fenced.
+    /// It also fails if the metadata has no address of the broker on the inter-broker listener.
     pub async fn ask<R: Request>(&self, broker: NodeId, request: &R) -> Result<R::Response, PeerError> {
         let address = Address::of_broker(&self.cluster.image(), broker, &self.listener)?;
         let fenced = self.cluster.wait_for(|image| image.broker(broker).is_none_or(|known| known.fenced));
+        // `biased` makes a response that has arrived win over the fencing and the timeout.
         tokio::select! {
             biased;
             response = self.pool.ask(&address, request) => response,

@@ -122,6 +122,7 @@ impl Connection {
     }
 
     /// Like `receive`, but fails when a period of `limit` passes in which no byte arrives.
+    /// `alarm` is the calling task's reusable timer.
     pub async fn receive_unless_silent<R: Request>(
         &mut self,
         version: i16,
@@ -135,6 +136,7 @@ impl Connection {
                 result = self.receive::<R>(version) => return result,
                 () = alarm.at(tasks::now() + limit) => {}
             }
+            // `partial_bytes` is the part of an incomplete response that has arrived.
             if self.link.partial_bytes() == before {
                 return Err(PeerError::TimedOut);
             }

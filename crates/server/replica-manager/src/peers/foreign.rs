@@ -37,7 +37,10 @@ impl fmt::Debug for Foreign {
 }
 
 impl Transport for Foreign {
+    /// Connects to a broker, exchanges ApiVersions and authenticates. The peer's role, broker or controller, is
+    /// ignored, because only brokers are called.
     fn dial<'a>(&'a self, _: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>> {
+        // Clones of the dialer share its loaded keys and tokens.
         let new = || RawDialer::for_brokers(self.config.clone(), FOREIGN_SOFTWARE_NAME);
         let dialer = self.dialer.lock().get_or_insert_with(new).clone();
         Box::pin(async move {
@@ -50,6 +53,8 @@ impl Transport for Foreign {
                 *self.dialer.lock() = None;
                 PeerError::Misconfigured(error.to_string())
             })?;
+            // `link` sends and receives frames on the stream. `lifetime` is how long the SASL session lasts, if the
+            // broker limits it.
             Ok(Dialed {
                 link: tcp::link(raw.stream, MAX_RESPONSE_BYTES),
                 api_versions: raw.api_versions,
@@ -58,6 +63,7 @@ impl Transport for Foreign {
         })
     }
 
+    /// This node's settings do not apply here, because the connections use the client's configuration.
     fn reconfigure(&self, _: &Arc<Settings>) {}
 }
 

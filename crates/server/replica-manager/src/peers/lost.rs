@@ -69,7 +69,8 @@ impl LostBrokers {
         refused.map(|(&id, loss)| (id, loss.broker_epoch)).collect()
     }
 
-    /// Returns when no recently lost broker is still unfenced, or after a short time. The result is the wait.
+    /// Returns when no recently lost broker is still unfenced, or after `MAX_DELAY`. The result is the time waited,
+    /// which the request metrics leave out.
     pub async fn await_failover(&self) -> Duration {
         let is_settled = |image: &ClusterImage| {
             let awaits_fencing = |(&id, loss): (&NodeId, &Loss)| {

@@ -77,7 +77,8 @@ impl Pool {
     fn permits(&self, address: &Address) -> Arc<Semaphore> {
         let mut slots = self.slots.lock();
         if !slots.contains_key(address) {
-            // Forget the addresses of nodes that are gone.
+            // Each new address triggers a cleanup, so that those of departed nodes do not accumulate. An idle
+            // connection is unusable if it was closed or its SASL session is about to expire.
             slots.retain(|_, slot| {
                 slot.idle.retain_mut(|(connection, _)| connection.is_usable());
                 // Any further reference to the semaphore belongs to a caller that has or awaits a connection.

@@ -8,7 +8,8 @@ use super::{BrokerClient, PeerError};
 use crate::partition::Partition;
 
 impl Partition {
-    /// Sends a query to this partition's replica on another broker.
+    /// Sends a query to this partition's replica on the broker `node`, and returns its report. A query can, for
+    /// example, request the records of a range of offsets, or an early upload to the object store.
     pub async fn query(
         &self,
         brokers: &BrokerClient,
@@ -16,6 +17,7 @@ impl Partition {
         query: ReplicaQuery,
     ) -> Result<ReplicaReport, PeerError> {
         let mut request = OffsetForLeaderEpochRequest::default();
+        // The caller's query lacks the partition, which is filled in here.
         request.set_replica_query(&ReplicaQuery { topic_id: self.topic_id(), partition: self.number(), ..query });
         let response = brokers.ask(node, &request).await?;
         // The peer has skipped the query, as Apache Kafka and earlier versions do.

@@ -81,7 +81,8 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         ("bootstrap.servers", "localhost:9092".to_owned()),
         ("client.id", client_id(settings.node_id())),
         ("security.protocol", protocol.to_string()),
-        // The system adjusts the buffers by itself.
+        // With -1, the operating system sizes a socket buffer. `explicit` gives only a value from the file, so the
+        // key's default does not override that.
         ("send.buffer.bytes", "-1".to_owned()),
         (
             "receive.buffer.bytes",
@@ -89,7 +90,8 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         ),
     ];
 
-    // A key with the listener's value as text, if it has one. The value can be specific to a SASL mechanism.
+    // A key with the listener's value as text, if it has one. The prefix `listener.name.NAME.MECHANISM.` takes
+    // precedence, then `listener.name.NAME.`, and then the plain key.
     let value = |mechanism, key: &'static str| match settings.listener_value(name, mechanism, key) {
         Value::Text(text) => Some((key, text)),
         Value::Int(number) => Some((key, number.to_string())),
@@ -116,6 +118,8 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         pairs.extend(SASL_KEYS.iter().filter_map(|key| value(Some(mechanism), key)));
     }
 
+    // `AdminConfig` serves only to parse the common client settings. The second part of the result has warnings about
+    // the keys that a client ignores.
     let (config, _) = AdminConfig::from_properties(pairs)
         .map_err(|error| format!("the settings of listener {name} do not allow connections to other nodes: {error}"))?;
     Ok(config.client)

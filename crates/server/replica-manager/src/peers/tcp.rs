@@ -47,6 +47,7 @@ impl Tcp {
                     Role::Broker => RawDialer::for_brokers(config, SOFTWARE_NAME),
                     Role::Controller => RawDialer::for_controllers(config, SOFTWARE_NAME),
                 };
+                // The limit is the time after which a connection is replaced if its peer acknowledges nothing.
                 dialer.with_half_open_limit(super::half_open_limit(settings))
             }
         };
@@ -78,11 +79,14 @@ impl Transport for Tcp {
     }
 }
 
-/// Names the cause of a failure and the node's keys that can correct it.
+/// Converts a failed connection attempt into a `PeerError`. A final failure, which no retry corrects, becomes
+/// `Misconfigured` with the cause and the keys that can correct it. `role` says whether the peer is a broker or a
+/// controller, which selects the listener.
 fn explain(error: &ConnectError, settings: &Settings, role: Role) -> PeerError {
     let listener = security::listener(settings, role);
     let same_protocol = format!("give {listener} the same entry in listener.security.protocol.map on all nodes");
     PeerError::Misconfigured(match &error.reason {
+        // These two have variants of their own, because they can show that the peer's process has ended.
         ConnectFailure::Refused => return PeerError::Refused,
         ConnectFailure::ClosedAtOnce | ConnectFailure::ClosedInTlsHandshake => return PeerError::Closed,
         reason if !reason.is_final() => return PeerError::Unreachable(error.to_string()),

@@ -124,7 +124,9 @@ impl Connections {
         self.0.rules.load().protected.as_deref() == Some(listener)
     }
 
-    /// Checks a new connection against the limits.
+    /// Checks a new connection against the limits, and gives it a slot unless it exceeds a count limit. The text in a
+    /// `Reject` says whose limit that is. `for_controllers` marks a controller listener, which is exempt from the
+    /// node-wide limits.
     pub fn enter(
         &self,
         listener: &Arc<str>,
@@ -147,14 +149,15 @@ impl Connections {
         let rejected = |key, limit, listener| Some(Rejection { key, limit, listener, address, at: now });
 
         if from_address >= per_address {
-            // An override, or a limit of zero beside overrides, is meant to keep this address out.
-            // So only other rejections are recorded as a problem.
+            // The node reports the last `rejection` as a problem. An entry in `max.connections.per.ip.overrides`, or a
+            // limit of zero beside such entries, is meant to keep this address out, so it is not recorded.
             if per_address > 0 && !rules.of_address.contains_key(&address) {
                 *rejection = rejected(key!("max.connections.per.ip"), per_address, None);
             }
             return AcceptDecision::Reject("of the address");
         } else if counts_for_node && node.open >= rules.node.at_once {
             *rejection = rejected(key!("max.connections"), rules.node.at_once, None);
+            // Unlike `Reject`, this also evicts unauthenticated connections, so that a retry succeeds.
             return AcceptDecision::NodeFull;
         } else if on_listener.open >= bounds.at_once {
             *rejection = rejected(key!("max.connections"), bounds.at_once, Some(listener.clone()));
@@ -174,8 +177,8 @@ impl Connections {
             return AcceptDecision::Throttle(slot, address_delay);
         }
 
-        // Above the rate of the listener or the node, this connection is served, and the listener pauses before the
-        // next.
+        // Above the rate of the listener or the node, this connection is served after the listener has stopped
+        // accepting for the throttle time.
         let mut pause = on_listener.record_arrival(bounds.per_second, now, shared.windows);
         if counts_for_node {
             pause = pause.max(node.record_arrival(rules.node.per_second, now, shared.windows));
@@ -211,6 +214,7 @@ impl Connections {
             gauge("connection_count", count.open as f64);
             gauge("connection_accept_rate", rate);
             gauge("connection_creation_rate", rate);
+            // This divides the recent increase of the closed connections by that of the time.
             gauge("connection_close_rate", count.ended.ratio(now, ended as f64, now.as_secs_f64()));
             gauge("connection_accept_throttle_time", count.waits.as_secs_f64() * 1_000.0);
             gauge("ip_connection_accept_throttle_time", count.waits_for_address.as_secs_f64() * 1_000.0);
@@ -236,7 +240,7 @@ impl Shared {
 }
 
 impl Count {
-    /// Records a new connection, and returns how long the next one must wait.
+    /// Records a new connection, and returns how long the listener must stop accepting, which is at most one window.
     fn record_arrival(&mut self, per_second: f64, now: Duration, windows: Windows) -> Duration {
         self.rate.record(1.0, now, windows);
         self.waits = self.rate.pause(per_second, now, windows).min(windows.length());
@@ -251,6 +255,7 @@ impl Rules {
             // A limit of zero is raised to a small rate, so that every delay ends.
             per_second: f64::from(value(key!("max.connection.creation.rate"))).max(0.01),
         };
+        // `None` stands for no SASL mechanism: the key has at most the listener's prefix.
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
         let listeners = settings.listeners().all.iter();
         // The inter-broker listener is exempt from the node's limits only if clients have another one.

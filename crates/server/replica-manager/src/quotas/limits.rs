@@ -37,7 +37,7 @@ pub struct Limits {
     clients: HashMap<(QuotaKey, Part, Part), f64>,
     /// The number of entries in `clients` for each key.
     client_counts: HashMap<QuotaKey, usize>,
-    /// Several entities can spell one address. The last one counts.
+    /// Several entities can spell one address. The spelling that sorts last counts.
     addresses: HashMap<IpAddr, BTreeMap<Str, f64>>,
     other_addresses: Option<f64>,
 }
@@ -64,6 +64,7 @@ impl Limits {
     /// Sets or removes the limit of an IP entity. The limits are kept by spelling, so that removing one entity leaves
     /// another one for the same address in effect.
     fn set_address(&mut self, text: &Str, limit: Option<f64>) {
+        // An entity whose name is no IP address has no effect.
         let Ok(address) = text.parse::<IpAddr>().map(|address| address.to_canonical()) else { return };
         let spellings = self.addresses.entry(address).or_default();
         match limit {
@@ -99,7 +100,8 @@ impl Limits {
         }
     }
 
-    /// Returns a client's limit, and the identity under which it is shared.
+    /// Returns a client's limit for one kind of quota, such as `producer_byte_rate`, or `None` if it has none. Clients
+    /// for which it returns the same `Client` have their usage added up against that limit.
     pub(crate) fn of_client(&self, key: QuotaKey, client: &Client) -> Option<(f64, Client)> {
         let user = Part::One(client.user.clone());
         let id = Part::One(client.client_id.clone());

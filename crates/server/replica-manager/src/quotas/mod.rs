@@ -127,9 +127,10 @@ impl Quotas {
         self.used[quota.index].of(&quota.shared, now, |used, windows| {
             used.rate.record(amount, now, windows);
             let pause = used.rate.pause(quota.limit, now, windows);
-            // Request time is used in small amounts, so its throttle time is capped and the client is checked again
-            // soon.
+            // Request time is used in small amounts, so its throttle time is capped at one window, and the client is
+            // checked again soon.
             let pause = if quota.key == QuotaKey::RequestPercentage { pause.min(windows.length()) } else { pause };
+            // This keeps the throttle time for the metrics, and the client's entry until it has passed.
             used.paused(pause, now, windows);
             pause
         })
@@ -185,6 +186,7 @@ impl Quotas {
                 let mut gauge = |name: &str, value| page.gauge(&format!("kafka_server_{kind}_{name}"), &labels, value);
                 gauge(measure, used.rate.per_second(now, windows));
                 gauge("throttle_time", used.average_pause_ms(now, windows));
+                // Only partition mutations use a token bucket.
                 if *key == QuotaKey::ControllerMutationRate
                     && let Some((limit, _)) = self.limits.read().of_client(*key, client)
                 {
@@ -195,7 +197,7 @@ impl Quotas {
     }
 }
 
-/// The shared identity of a user's clients that get no usage entry of their own.
+/// The identity that a user's further clients share while the table of usage entries is full.
 fn without_client_id(client: &Client) -> Client {
     Client { client_id: Str::EMPTY, ..client.clone() }
 }
@@ -210,10 +212,10 @@ fn bit(key: QuotaKey) -> u8 {
 }
 
 impl Quotas {
-    /// Charges partition mutations to a client's token bucket. Returns its throttle time or, if it is rejected, the
-    /// time after which it may retry.
-    /// A strict request, whose version has THROTTLING_QUOTA_EXCEEDED, is rejected while the bucket is in debt. Any
-    /// other is accepted and throttled. A negative number of partitions is a refund.
+    /// Charges partition mutations, which are created or deleted partitions, to a client's token bucket. A negative
+    /// number of partitions is a refund. Returns the throttle time, or as an error the time after which a rejected
+    /// request may be retried. A strict request, whose version has THROTTLING_QUOTA_EXCEEDED, is rejected while the
+    /// bucket is in debt. Any other is accepted and throttled.
     pub fn mutate(
         &self,
         client: &Client,
@@ -224,16 +226,20 @@ impl Quotas {
         let Some(Quota { index, limit, shared, .. }) = self.of(QuotaKey::ControllerMutationRate, client) else {
             return Ok(Duration::ZERO);
         };
+        // `used` is the usage entry of the clients that share the quota. Its bucket refills with `limit` partitions per
+        // second, and `pause` is the time until it is out of debt. `paused` records a throttle time for the metrics.
         self.used[index].of(&shared, now, |used, windows| {
             if is_strict && used.bucket.left(limit, now, windows) < 0.0 {
                 let pause = used.bucket.pause(limit, now, windows);
                 used.paused(pause, now, windows);
                 return Err(pause);
             }
+            // The rate serves only the metrics. The bucket decides the throttle time.
             used.rate.record(partitions, now, windows);
             used.bucket.take(partitions, limit, now, windows);
             let debt = used.bucket.pause(limit, now, windows);
-            // The entry must not expire before the debt is paid. A refund may shorten that time.
+            // The entry is kept at least until `last`, so it cannot expire before the debt is paid. A refund may
+            // shorten that time.
             used.last = now + debt;
             // A strict client is not throttled for its debt, because its next request is rejected instead.
             if is_strict {

@@ -22,7 +22,7 @@ pub struct Throttles {
     pub leader: Throttle,
     /// `follower.replication.throttled.rate`.
     pub follower: Throttle,
-    /// `vltava.balancer.bytes.per.second`, for the copies that this broker sends.
+    /// `vltava.balancer.bytes.per.second`, for the replicas that the balancer moves and this broker sends.
     pub balancer_leader: Throttle,
     /// The same for those that it fetches.
     pub balancer_follower: Throttle,
@@ -34,6 +34,7 @@ pub struct Throttles {
 
 impl Throttles {
     pub fn new(settings: &Settings) -> Throttles {
+        // A bucket holds the bytes of one window. The number of windows caps the debt that in-sync replicas can cause.
         let seconds = f64::from(settings.get_int(key!("replication.quota.window.size.seconds")));
         let windows = f64::from(settings.get_int(key!("replication.quota.window.num")));
         let new = || Throttle::new(seconds, windows);
@@ -121,7 +122,7 @@ impl Throttle {
         let Some(rate) = self.rate() else { return };
         let mut bucket = self.bucket.lock();
         let tokens = bucket.refill(rate, self.window_seconds, now);
-        // The cap is the rate of all quota windows, or the present debt if that is larger.
+        // The cap is what the rate allows in all quota windows together, or the present debt if that is larger.
         let floor = if is_in_sync { tokens.min(-rate * self.window_seconds * self.windows) } else { f64::MIN };
         bucket.tokens = (tokens - bytes as f64).max(floor);
     }

@@ -31,7 +31,7 @@ pub(super) struct Used {
 }
 
 impl Used {
-    /// Records a throttle time, which may be zero.
+    /// Records a throttle time for the metrics, and keeps the entry until it has passed. Zero is ignored.
     pub(super) fn paused(&mut self, pause: Duration, now: Duration, windows: Windows) {
         if !pause.is_zero() {
             self.last = self.last.max(now.saturating_add(pause));
@@ -72,9 +72,11 @@ impl<K: Clone + Eq + Hash> Usage<K> {
         self.windows
     }
 
-    /// Runs `work` on a client's usage.
+    /// Runs `work` on a client's usage, and gives it the time windows over which rates are averaged. A new client gets
+    /// an entry, or uses the shared one if the table is full.
     pub(super) fn of<T>(&self, client: &K, now: Duration, work: impl FnOnce(&mut Used, Windows) -> T) -> T {
         let work = |used: &mut Used| {
+            // `last` can be in the future, at the end of a throttle time, and must not move back.
             used.last = used.last.max(now);
             work(used, self.windows)
         };
@@ -111,6 +113,7 @@ impl<K: Clone + Eq + Hash> Usage<K> {
         }
     }
 
+    /// Whether a further client may have its own entry. If the table is full, this first removes idle entries.
     /// Concurrent callers can exceed the limit by one client each.
     fn has_room(&self, now: Duration) -> bool {
         let is_full = || self.count.load(Ordering::Relaxed) >= MAX_CLIENTS;

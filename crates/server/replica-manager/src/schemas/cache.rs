@@ -1,4 +1,5 @@
-//! `Cache`: the schemas that the registry has confirmed for each subject.
+//! `Cache`: the schemas that the Schema Registry has confirmed for each subject. The broker validates the schema ids of
+//! produced batches against it.
 //!
 //! Known ids pass for as long as the registry is down. An entry in use is confirmed again in the background, which
 //! notices a permanent deletion. After a time without use, the next batch waits briefly for that confirmation.
@@ -16,9 +17,9 @@ use super::Subject;
 const MAX_ENTRIES: usize = 50_000;
 /// The age at which an entry in use is confirmed again.
 const REFRESH_MS: TimestampMs = 300_000;
-/// The pause before the next attempt at that.
+/// The backoff before a refresh is attempted again.
 const REFRESH_RETRY_MS: TimestampMs = 5_000;
-/// An entry that nobody has used for this long after its refresh was due is overdue.
+/// An entry is overdue if no batch has used it for this long after its refresh was due.
 const OVERDUE_MS: TimestampMs = 60_000;
 
 #[derive(Debug, Default)]
@@ -42,6 +43,7 @@ pub(super) enum Cached {
 }
 
 impl Cache {
+    /// Whether the registry has confirmed this schema for the subject, and whether that confirmation must be repeated.
     #[inline]
     pub(super) fn get(&self, subject: &Subject, schema: SchemaRef, now_ms: TimestampMs) -> Cached {
         let entries = self.0.read();
@@ -52,6 +54,7 @@ impl Cache {
         if late_ms < 0 {
             return Cached::Yes;
         }
+        // No batch has used the entry for a while, so its confirmation may be arbitrarily old.
         if late_ms > OVERDUE_MS {
             return Cached::Overdue;
         }
@@ -90,7 +93,8 @@ impl Cache {
 }
 
 impl Entries {
-    /// Removes the quarter that is due first. Only use postpones that time, so these are the least recently used.
+    /// Removes the quarter of the entries whose refresh is due first. Only the use of an entry postpones that time, so
+    /// these are the least recently used.
     fn evict(&mut self) {
         let all = self.subjects.values().flat_map(|schemas| schemas.values());
         let mut times: Vec<TimestampMs> = all.map(|due_ms| due_ms.load(Ordering::Relaxed)).collect();

@@ -102,7 +102,6 @@ pub struct SchemaRules {
 impl SchemaRules {
     /// `None` if the topic validates nothing.
     pub fn of(topic: &str, options: SchemaOptions, validator: &Arc<SchemaValidator>) -> Option<Arc<SchemaRules>> {
-        // Returns unless the keys or the values are validated.
         options.key.or(options.value)?;
 
         let subject = |part, strategy| Subject { topic: topic.into(), part, strategy };
@@ -119,7 +118,7 @@ impl SchemaRules {
         now_ms: TimestampMs,
         validate: impl FnOnce(&mut SchemaScan<'_>) -> Result<ValidatedBatch, E>,
     ) -> Result<Result<ValidatedBatch, SchemaError>, E> {
-        // The uses that have no schema id, or one that is not in the cache.
+        // The keys and values that have no schema id, or one that the cache does not confirm.
         let mut doubtful = Vec::new();
         let mut judge = |found: SchemaUse| {
             let subject = self.subject(found.part);
@@ -143,7 +142,9 @@ impl SchemaRules {
         }
     }
 
-    /// Names all records that have the same fault as the `first`.
+    /// The INVALID_RECORD error for a batch. `uses` are the keys and values that the cache has not confirmed, and
+    /// `first` is one of them that has no schema id, or an unregistered one. The error lists each record in which the
+    /// same part, key or value, has the same fault.
     fn rejection(&self, uses: &[SchemaUse], first: &SchemaUse) -> SchemaError {
         let part = first.part.name();
         let subject = self.subject(first.part);
@@ -154,7 +155,7 @@ impl SchemaRules {
 
         let same = uses.iter().filter(|found| found.part == first.part && found.schema == first.schema);
         let mut indexes: Vec<i32> = same.map(|found| found.index).collect();
-        // The scan can see a record twice.
+        // The scan can see a record twice, because validation starts again if its fast path cannot accept the batch.
         indexes.sort_unstable();
         indexes.dedup();
 
@@ -205,7 +206,7 @@ impl RequestLookups {
             }
 
             let result = rules.validator.look_up(&key.0, schema, self.deadline).await;
-            // `None` means that the registry has not responded in time, and false that the schema is not registered.
+            // `None` means that the lookup has failed or timed out, and false that the schema is not registered.
             if !result.ok_or(SchemaError::Unavailable(schema))? {
                 self.unregistered.insert(key);
                 return Err(rules.rejection(uses, found));

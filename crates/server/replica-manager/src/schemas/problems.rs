@@ -90,7 +90,8 @@ impl Problems {
         (tasks::now() < outage.last + MAX_FAILURE_GAP).then_some(outage.since)
     }
 
-    /// Records a rejected batch. Above `MAX_TOPICS`, further topics are not reported.
+    /// Records a batch that schema validation has rejected, for the topic's report. `part` says whether a key or a
+    /// value has failed, and `producer` describes the client. Above `MAX_TOPICS`, further topics are not reported.
     pub(super) fn note_rejection(&mut self, topic: &str, part: RecordPart, producer: &str, error: String) {
         if self.rejections.len() < MAX_TOPICS || self.rejections.contains_key(topic) {
             let last = tasks::now();

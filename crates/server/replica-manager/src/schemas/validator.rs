@@ -1,7 +1,7 @@
 //! `SchemaValidator`: a broker's lookups in the Schema Registry.
 //!
 //! The requests that need the same schema share one lookup, which runs in a task of its own. Lookups start in the order
-//! of their creation. Only those that confirm no schema have a limited rate, because the cache ends the others.
+//! of their creation. Only those that confirm no schema have a limited rate, because a confirmed schema is cached.
 //!
 //! A negative result is not cached, and counts only for the requests that arrived before its lookup started. Otherwise
 //! a producer that registers its schema just after a rejection would be rejected too.
@@ -143,7 +143,8 @@ impl SchemaValidator {
         matches!(cached, Cached::Yes | Cached::Stale)
     }
 
-    /// Whether the schema is registered. `None` if the registry does not tell that in time.
+    /// Whether the schema is registered. `None` if the registry does not respond in time, if there is no registry, or
+    /// if too many lookups are pending.
     pub(super) async fn look_up(
         self: &Arc<Self>,
         subject: &Subject,
@@ -151,7 +152,8 @@ impl SchemaValidator {
         deadline: Instant,
     ) -> Option<bool> {
         let key = (subject.clone(), schema);
-        // An overdue entry was unused for a while after its refresh was due. Its schema may have been deleted.
+        // A cached confirmation is refreshed periodically while it is in use. An overdue one was unused for a while
+        // after its refresh was due, so its schema may have been deleted.
         if self.cache.get(subject, schema, self.clock.now_ms()) == Cached::Overdue {
             self.refresh(&key, deadline).await;
         }
@@ -161,10 +163,11 @@ impl SchemaValidator {
             if self.accepts(subject, schema, self.clock.now_ms()) {
                 return Some(true);
             }
-            // A request that does not wait still starts a lookup, which notices the end of the outage.
+            // This precedes `time_left`, so that a request which may not wait during an outage still starts a lookup.
+            // That lookup notices the end of the outage.
             let lookup = self.join_lookup(&key, MAX_PENDING)?;
-            // A negative result counts only if the lookup starts after this request arrived. The schema may have been
-            // registered since an earlier start.
+            // A negative result counts only if the lookup starts after this request arrived, because the schema may
+            // have been registered since an earlier start. After a wait, the request can only join such a later lookup.
             let is_current = has_waited || lookup.get() == Progress::Queued;
 
             let time_left = self.time_left(&key, deadline)?;
@@ -181,7 +184,8 @@ impl SchemaValidator {
         }
     }
 
-    /// Gives the registry a moment to report that an overdue schema was deleted. An outage delays nobody.
+    /// Gives the registry a moment to report that an overdue schema was deleted. During an outage, the lookup still
+    /// starts, but the request does not wait for it.
     async fn refresh(self: &Arc<Self>, key: &Key, deadline: Instant) {
         let is_down = self.problems.lock().is_silent();
         if let Some(lookup) = self.join_lookup(key, MAX_PENDING).filter(|_| !is_down) {
@@ -191,7 +195,7 @@ impl SchemaValidator {
         self.cache.postpone(&key.0, key.1, self.clock.now_ms());
     }
 
-    /// How long a request may still wait for this lookup, if at all.
+    /// How long a request may still wait for this lookup, if at all. During an outage, `MAX_WAIT` limits that too.
     fn time_left(&self, key: &Key, deadline: Instant) -> Option<Duration> {
         let failing_since = self.problems.lock().failing_since(key);
         let deadline = failing_since.map_or(deadline, |since| deadline.min(since + MAX_WAIT));
@@ -241,7 +245,7 @@ impl SchemaValidator {
         lookup.set(Progress::Done(result));
     }
 
-    /// The time until the rate limit allows another lookup.
+    /// Books a lookup against the rate limit, and returns how long it must wait.
     fn take_turn(&self) -> Duration {
         let now = tasks::now();
         let mut lookups = self.lookups.lock();

@@ -86,7 +86,8 @@ impl<F: Future> Future for Tracked<F> {
 }
 
 impl Undecoded {
-    /// Like [`Undecoded::start`], and gives the handler its request's only [`FirstPoll`].
+    /// Decodes the request's body and starts its handler, like [`Undecoded::start`], and also gives the handler the
+    /// request's only [`FirstPoll`]. It fails if the body is malformed, or may need more memory than its limit.
     #[inline]
     pub(super) fn start_with_first_poll<R, O, F>(
         self,

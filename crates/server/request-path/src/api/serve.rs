@@ -1,5 +1,6 @@
 //! What happens to every request: it is decoded and handled, and its response is encoded. A request that may take much
-//! memory runs as large work, one piece at a time.
+//! memory runs as *large work*, of which only one piece runs at a time on the whole node. A piece lasts from one wait
+//! of the request to the next.
 //!
 //! Only [`Undecoded::start`] has a copy for each API. Everything else is compiled once.
 
@@ -69,12 +70,14 @@ impl Row {
         let served = self.api.stable_versions();
         let first = match self.api {
             Api::Produce => 0,
+            // ApiVersions also advertises some of the versions that Kafka 4 has removed.
             api => removed_versions::first_advertised(api, for_controllers).unwrap_or(*served.start()),
         };
         first..=*served.end()
     }
 
-    /// Like [`Row::call`], for a request whose version [`removed_versions::is_served`].
+    /// Like [`Row::call`], for a version that Kafka 4 has removed and Vltava still supports. The handler sees the
+    /// request in a current version.
     #[cold]
     pub fn call_removed(&'static self, context: Context, body: Reader) -> Reply {
         self.call(context.in_handled_version(), body)
@@ -102,17 +105,21 @@ impl Row {
         }
     }
 
-    /// Decodes the request again when it may run, with the higher limit of large work.
+    /// Queues a request that has exceeded the usual limits as large work. It waits undecoded, which takes less memory,
+    /// and is decoded again in its turn, with a higher limit on its array elements. If it exceeds that limit too, or is
+    /// malformed, the connection is closed.
     fn start_large(&'static self, context: Context, body: Reader) -> Reply {
         let node = context.node.clone();
         let session = context.session.clone();
         let max_elements = MAX_ELEMENTS + MAX_ELEMENTS_PER_PARTITION * node.cluster.image().partition_count();
+        // The number of elements that fit into the memory for large work.
         let by_memory = node.memory.work.large_limit().elements();
         // This is the limit that the operator sees as the cause if the request has too many elements.
         let limit = if by_memory < max_elements { &limits::WORK_MEMORY } else { &limits::REQUEST_ENTRIES };
         let max_elements = max_elements.min(by_memory);
 
         let large = Box::pin(async move {
+            // The limit on elements already bounds the decoded request, so its estimated memory is not checked again.
             let unlimited_bytes = usize::MAX;
             match self.start_within(context, body.clone(), max_elements, unlimited_bytes) {
                 Ok(reply) => {
@@ -123,6 +130,7 @@ impl Row {
                 Err(rejected) => {
                     let error = rejected.error.expect("its memory has no limit");
                     if matches!(error, DecodeError::TooManyElements(_)) {
+                        // The node counts the rejections of each limit, to report them to the operator.
                         rejected.context.node.surveyed.rejections.note(limit);
                     }
                     close_invalid_body(&rejected.context, error, body)
@@ -238,6 +246,7 @@ impl<F: Future<Output: Into<Outcome<M>>>, M: Message> Future for Handling<F, M> 
 
     fn poll(self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<Answer> {
         let this = self.project();
+        // The time of each poll counts against the client's request quota, if it has one.
         let began = this.finish.begin_work();
         let polled = this.handler.poll(task);
         this.finish.end_work(began, polled.is_pending());
@@ -277,7 +286,8 @@ async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) ->
 
     match begun {
         Poll::Ready(response) => response,
-        // Polled again at once: dropping `postponed` has written its batches, and that wakes no task.
+        // Dropping `postponed` has written the appends that the request has queued. That wakes no task, so the request
+        // is polled again at once.
         Poll::Pending => poll_fn(step).await,
     }
 }

@@ -60,6 +60,7 @@ pub(super) struct ConnectionCache {
     by_name: HashMap<Box<str>, AllowedTopic>,
     by_id: HashMap<Uuid, AllowedTopic>,
     quotas: Option<Arc<ClientQuotas>>,
+    /// An estimate of the cache's memory.
     bytes: usize,
 }
 
@@ -119,16 +120,17 @@ fn bit(operation: Operation) -> u32 {
 }
 
 impl Context {
-    /// The local topic, if the client may do this to it. `partitions` is the number that the request names, for the
-    /// audit log.
+    /// The local topic, if the client is authorized for this operation on it. `partitions` is the number of partitions
+    /// that the request names, for the audit log.
     pub(crate) fn allowed_topic(
         &self,
         key: TopicKey<'_>,
         operation: Operation,
         partitions: usize,
     ) -> Result<Arc<Topic>, Unavailable> {
-        // The cache is valid only for the connection's own principal and groups, not for a forwarded request. A hit
-        // would also bypass an audit log that records allowed operations.
+        // The cache is valid only for the connection's principal, with the groups of its latest login. It does not
+        // apply to a request that a broker forwards for a client, or to one that arrived before those groups changed. A
+        // hit would also bypass an audit log that records allowed operations.
         if !self.has_connections_identity() || Audit::logs_allowed() {
             return self.look_up_topic(key, operation, partitions);
         }
@@ -160,7 +162,8 @@ impl Context {
         if self.allows_partitions(operation, topic.name(), partitions) { Ok(topic) } else { Err(Unavailable::Denied) }
     }
 
-    /// The client's quotas. `None` while the cluster has none, and before the client has authenticated.
+    /// The client's quotas. `None` while the cluster has no quota that requests count toward, and before the client has
+    /// authenticated.
     #[inline]
     pub(crate) fn quotas(&self) -> Option<Arc<ClientQuotas>> {
         if self.node.quotas.limit_requests() { self.cached_quotas() } else { None }

@@ -18,13 +18,15 @@ use wire::Api;
 
 use super::{Context, Session};
 
-/// The changes of one request. A gap, which is an entry that marks the history as incomplete, stands for further ones.
+/// The most changes that one request records. A gap, which is an entry that marks the history as incomplete, stands for
+/// further ones.
 const MAX_CHANGES: usize = 20_000;
 /// A connection that has used one of these APIs counts as a tool's.
 const APIS_OF_TOOLS: [Api; 4] =
     [Api::DescribeGroups, Api::ConsumerGroupDescribe, Api::StreamsGroupDescribe, Api::ListGroups];
 
-/// A connection's further groups and topics have an entry for each request, within the user's budget.
+/// The most resources in one connection's `Routines`. Each request for a further one gets an entry in the history,
+/// within the user's budget of entries.
 const MAX_ROUTINES: usize = 1_024;
 
 /// The resources for which a connection has sent a request that applications repeat all the time, and with which a tool
@@ -63,6 +65,7 @@ pub struct PendingChanges {
     session: Arc<Session>,
     /// The caller and the time.
     caller: Change,
+    /// Whether the author is an administrator, who has a larger budget of entries in the history.
     is_administrator: bool,
     /// [`Session::repeated_requests`] when the request arrived.
     repeated_before: usize,
@@ -95,6 +98,7 @@ impl Context {
     /// False for the history's topic, unless the caller is an administrator or a node. Permissions on topics are not
     /// enough to create, alter or delete it.
     pub fn may_administer_topic(&self, name: &str) -> bool {
+        // Only `allows` writes a denial to the audit log, so it makes the last check.
         name != CHANGE_HISTORY
             || self.would_allow(Operation::ClusterAction, Resource::CLUSTER)
             || self.allows(Operation::Alter, Resource::CLUSTER)
@@ -136,6 +140,7 @@ impl Context {
     ///
     /// The changes count if the history is on before or after the request, so turning it on or off is recorded.
     pub fn begin_changes(&self) -> Option<PendingChanges> {
+        // The node that has forwarded a request records it. A node's own request on a controller listener is internal.
         if self.is_forwarded() || (self.session.is_for_controllers() && self.is_from_node()) {
             return None;
         }
@@ -203,7 +208,7 @@ impl PendingChanges {
         }
     }
 
-    /// The same for a change with a value for each partition, and an error code for each.
+    /// Like `settle`, for a change with a value for each partition, and an error code for each.
     pub fn settle_partitions(&mut self, key: &str, codes: &mut dyn Iterator<Item = (i32, i16)>) {
         let Some(mut all) = self.changes.remove(key) else { return };
         let mut before = std::mem::take(&mut all.before);
@@ -305,7 +310,8 @@ fn gap_of(change: &Change) -> Option<&'static str> {
     }
 }
 
-/// `None` only for the errors that are known to come before any change.
+/// The outcome that the history of changes shows for a change with this error code. `None` means that it gets no
+/// entry: the error is an ordinary one that is known to come before any change.
 fn outcome_of(code: ErrorCode) -> Option<&'static str> {
     use ErrorCode as E;
     match code {
@@ -367,7 +373,8 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
         | E::EligibleLeadersNotAvailable
         | E::NoReassignmentInProgress => None,
 
-        // For example, a controller, a coordinator or a leader that loses its role may have appended the change before.
+        // The change may have taken effect. For example, a controller, a coordinator or a leader that loses its role
+        // may have appended it before.
         _ => Some(outcome::UNCONFIRMED),
     }
 }

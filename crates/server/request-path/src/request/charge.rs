@@ -18,19 +18,21 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// `None` if quotas do not apply to the request.
+    /// Starts a request's charge, and counts the bytes of a Produce request at once. `None` if no quota applies.
     pub fn of(context: &Context) -> Option<Charge> {
         let is_produce = context.api == Api::Produce;
-        // A peer is another node. Its connection is exempt, except for the records that it produces.
+        // A peer is another node, which shows that by passing a check for ClusterAction. Its connection is exempt,
+        // except for its Produce requests.
         if context.session.peer().is_peer() && !is_produce {
             return None;
         }
+        // The client has no quotas while the cluster defines none, and before it has authenticated.
         let quotas = context.quotas()?;
 
         let mut produce_throttle = Duration::ZERO;
         if let Some(quota) = quotas.produce_bytes.as_ref().filter(|_| is_produce) {
             let now = context.node.clock.monotonic();
-            // `use_up` charges the quota, and returns the throttle time.
+            // `use_up` charges the size of the request's frame to the quota, and returns the throttle time.
             produce_throttle = context.node.quotas.use_up(quota, context.bytes() as f64, now);
         }
         Some(Charge { quotas, produce_throttle, work_time: Duration::ZERO })

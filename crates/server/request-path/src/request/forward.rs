@@ -27,6 +27,7 @@ const PRINCIPAL_VERSION_WITH_DENIALS: [u8; 2] = 10_000_i16.to_be_bytes();
 pub struct Forwarded {
     pub(super) principal: Principal,
     pub(super) host: IpAddr,
+    /// Whether the client has authenticated with a delegation token.
     pub(super) is_by_token: bool,
     /// The metadata offset that includes the request's effect.
     offset: AtomicI64,
@@ -117,10 +118,11 @@ impl Context {
     /// Sends the encoded request to the active controller, and returns the encoded response. `None` if that turns out
     /// to be this node.
     async fn send_envelope(&self, inner: Result<Encoded, EncodeError>) -> Result<Option<Bytes>, ErrorCode> {
-        // The permit charges the request to the memory budget of requests for the controller, until the response has
-        // arrived.
+        // `self.memory` is the estimated memory of the request and its response. The permit charges it to the budget
+        // of requests for the controller, until this function returns.
         let _memory = self.node.memory.controller.acquire(self.memory).await;
         let envelope = self.envelope(inner).map_err(|_| ErrorCode::InvalidRequest)?;
+        // `send_counting` sends the request again after a response for which this is true.
         let is_not_controller = |response: &EnvelopeResponse| response.error_code == ErrorCode::NotController.code();
         let attempts = AtomicUsize::new(0);
         let routed = self.node.controller.send_counting(&envelope, is_not_controller, &attempts).await;
@@ -134,7 +136,8 @@ impl Context {
         let code = ErrorCode::from_code(response.error_code);
         let metadata_offset = response.metadata_offset();
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
-            // The controller has rejected `PRINCIPAL_VERSION_WITH_DENIALS`, so it does not know groups.
+            // The principal is a member of a group (of users) that a DENY ACL names, so it was sent with
+            // `PRINCIPAL_VERSION_WITH_DENIALS`. The controller has rejected that version, so it does not know groups.
             if let (ErrorCode::PrincipalDeserializationFailure, Some(group)) = (code, self.denied_group()) {
                 static DENIED: RateLimitedLog = RateLimitedLog::new();
                 // `left_out` is the number of lines that the rate limit has suppressed.
@@ -149,7 +152,8 @@ impl Context {
                 });
                 return Err(ErrorCode::ClusterAuthorizationFailed);
             }
-            // The error is about this broker, so the client must not take it for its own.
+            // The error concerns this broker's Envelope, not the client's request. So it is only logged, and the client
+            // gets UNKNOWN_SERVER_ERROR.
             let remedy = if code == ErrorCode::ClusterAuthorizationFailed {
                 "; this broker's principal needs ClusterAction"
             } else {
@@ -161,8 +165,9 @@ impl Context {
             });
             return Err(ErrorCode::UnknownServerError);
         };
-        // The client's next request to this broker should see the change. After the timeout, the response is sent
-        // anyway.
+        // The client's next request to this broker should see the change, so this waits until the broker's metadata has
+        // reached its offset. After the timeout, the response is sent anyway. Only Vltava's controllers send an
+        // offset.
         if let Some(offset) = metadata_offset {
             tasks::timeout(METADATA_TIMEOUT, self.node.cluster.reached(offset)).await;
         }

@@ -49,6 +49,7 @@ impl Incompatible<'_> {
     pub(crate) fn report(&self, node: &Node, session: &Session) {
         let now = node.clock.monotonic();
         let (reason, advice) = self.explain(session);
+        // `client` is `None` until the connection has authenticated. The client chooses its id, so that is truncated.
         let client = session.client();
         let client_id = shortened(self.client_id);
 
@@ -79,6 +80,8 @@ impl Incompatible<'_> {
 
         // An unauthenticated connection must not raise an alert, or displace the entries of real clients.
         let Some(client) = client else { return };
+        // The list has one entry for each client, API and version, in which `add` sums up `count`. The client id is
+        // that of this request.
         let name = ClientName { client_id: client_id.into(), ..ClientName::from(client) };
         let request = RejectedRequest {
             api: self.api.name().to_owned(),
@@ -116,6 +119,7 @@ impl Incompatible<'_> {
 impl Context {
     /// Reports this request, which the caller then rejects.
     pub(crate) fn report_incompatible(&self, fault: Fault) {
+        // `sent_version` is the version on the wire, which differs from the handler's for a translated request.
         let request = Incompatible { api: self.api, version: self.sent_version, client_id: self.client_id(), fault };
         request.report(&self.node, &self.session);
     }

@@ -1,4 +1,5 @@
-//! Finds the limit behind an error of the log or the controller, and notes the rejection.
+//! Finds the limit behind an error of the log or the controller, and notes the rejection. From these notes, the node
+//! raises *conditions*, which are the problems that it reports to the operator.
 
 use batch::{BatchError, DecompressionLimit};
 use broker_state::node::Node;
@@ -33,7 +34,8 @@ pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
     }
 }
 
-/// Notes the entries of a command that the controller has rejected at one of its limits.
+/// Notes each entry of a command, such as a topic, that the controller has rejected at its limit on partitions or on
+/// metadata memory. `answer` is the controller's result. The commands that are not listed here are ignored.
 pub(crate) fn note_controller(node: &Node, answer: &Answer) {
     let refusals: Vec<&Refusal> = match answer {
         Answer::CreateTopics(all) => all.iter().filter_map(|topic| topic.result.as_ref().err()).collect(),
@@ -48,7 +50,7 @@ pub(crate) fn note_controller(node: &Node, answer: &Answer) {
         _ => return,
     };
 
-    // All limits of the controller have one error code, and each message names its key.
+    // These limits all give POLICY_VIOLATION, so only the configuration key in the message distinguishes them.
     for refusal in refusals.into_iter().filter(|refusal| refusal.code == ErrorCode::PolicyViolation) {
         let candidates = [&limits::PARTITIONS, &limits::METADATA_MEMORY];
         if let Some(limit) = candidates.into_iter().find(|limit| names_key(&refusal.message, limit)) {

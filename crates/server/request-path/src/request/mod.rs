@@ -52,7 +52,9 @@ pub struct Context {
     /// The estimated memory of the request and its response. It is set when the request is decoded.
     pub memory: usize,
     started: Duration,
+    /// The request's lines for the audit log, which are written when it is dropped.
     audit: Audit,
+    /// How many denials have counted against `MAX_KEPT_DENIALS`.
     denials: AtomicUsize,
     /// The connection's principal with the groups that it had when the request arrived, if it had any.
     member: Option<Arc<Principal>>,
@@ -63,7 +65,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// A request of `bytes` bytes that arrived at `started`.
+    /// Creates the context of a request whose frame has `bytes` bytes, and that arrived at the monotonic time
+    /// `started`.
     pub fn new(
         node: NodeRef,
         session: Arc<Session>,
@@ -72,7 +75,7 @@ impl Context {
         bytes: usize,
         started: Duration,
     ) -> Context {
-        // No handler reads them, and they can be as long as the frame.
+        // No handler reads the header's unknown tagged fields, and they can be as long as the frame.
         header.unknown_tags = Default::default();
         let audit = Audit::default();
         Context {

@@ -11,8 +11,8 @@ use super::{Context, Outcome};
 
 /// The partition mutations of one request.
 ///
-/// In new versions of the APIs, each topic is rejected while the client is in debt. Old versions lack the error code,
-/// so all their mutations are applied and the client is throttled.
+/// In new versions of the APIs, each topic is rejected while the client is over quota. Old versions lack the error
+/// code, so all their mutations are applied and the client is throttled.
 pub struct Mutations<'c> {
     context: &'c Context,
     /// `None` while no client has this quota.
@@ -24,6 +24,7 @@ pub struct Mutations<'c> {
 impl<'c> Mutations<'c> {
     /// The mutations of a request; `strict_since` is the first version that knows THROTTLING_QUOTA_EXCEEDED.
     pub fn of(context: &'c Context, strict_since: i16) -> Mutations<'c> {
+        // `limit` tells whether any client has a quota of this kind.
         let is_limited = context.node.quotas.limit(QuotaKey::ControllerMutationRate);
         let principal = context.principal().filter(|_| is_limited);
         let client = principal.map(|principal| client(principal.name(), context.client_id()));
@@ -42,11 +43,13 @@ impl<'c> Mutations<'c> {
 
     /// Refunds partitions that were not created or deleted after all.
     pub fn give_back(&mut self, partitions: usize) {
+        // Without a quota, nothing was charged.
         let Some(client) = self.client.as_ref().filter(|_| partitions > 0) else { return };
         // A negative count is a refund, which must not be rejected.
         let may_reject = false;
         let owed = self.context.node.quotas.mutate(client, -(partitions as f64), may_reject, self.now());
-        // An old version is throttled only for the debt that remains.
+        // `owed` is the throttle time for the debt that remains, which replaces that of an old version. A strict
+        // version is not throttled for its debt, so its `pause` comes from a rejection and stays.
         if !self.is_strict {
             self.pause = owed.unwrap_or_default();
         }

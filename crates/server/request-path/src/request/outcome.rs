@@ -106,6 +106,7 @@ pub struct Finish {
     /// It differs from `version` if the request was translated.
     sent_version: i16,
     correlation_id: i32,
+    /// The length of the request's frame.
     bytes: usize,
     max_response_bytes: usize,
     started: Duration,
@@ -113,6 +114,7 @@ pub struct Finish {
     writes_with_others: bool,
     /// The time until the request first waited, if it has: Kafka's local time.
     worked: Option<Duration>,
+    /// What the request has used of its quotas. `None` if no quota applies to it.
     charge: Option<Charge>,
 }
 
@@ -172,10 +174,12 @@ impl Finish {
         Answer::Throttle(Box::new(self.encode(outcome, throttle)), throttle)
     }
 
-    /// Encodes the response, and counts it in the request metrics.
+    /// Encodes the response with `throttle` in its `throttle_time_ms`, and counts it in the request metrics. The caller
+    /// arranges the throttling of the connection. A response that cannot be encoded closes the connection.
     fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, throttle: Duration) -> Answer {
         let is_last = matches!(outcome, Outcome::RespondLast(_));
         let delay = if let Outcome::RespondDelayed(_, delay) = outcome { delay } else { Duration::ZERO };
+        // `slices` are the ranges of log files that are sent in the place of a response's records, without a copy.
         let (response, slices, version) = match outcome {
             Outcome::Respond(response) | Outcome::RespondLast(response) | Outcome::RespondDelayed(response, _) => {
                 (response, Vec::new(), self.version)
@@ -186,7 +190,7 @@ impl Finish {
                 self.record_metrics(throttle, delay);
                 return Answer::Nothing;
             }
-            // `respond` has removed the outer `Throttle`, so only a nested one arrives here.
+            // `respond` has removed the outer `Throttle`. A nested one is not supported, and closes the connection.
             Outcome::Close | Outcome::Throttle(..) => return Answer::Close,
         };
 
@@ -208,6 +212,7 @@ impl Finish {
     #[cold]
     fn close_unencodable(&self, error: &EncodeError, version: i16) -> Answer {
         if matches!(error, EncodeError::OverLimit(_)) {
+            // This counts the response as rejected at the limit on its size.
             self.node.surveyed.rejections.note(&state_machine::limits::RESPONSE_SIZE);
         }
 
@@ -235,8 +240,8 @@ impl Finish {
         Ok(writer.into_encoded().pieces.into_iter().filter_map(|piece| segment(piece, slices)).collect())
     }
 
-    /// The probes between nodes would hide the ApiVersions requests of clients.
-    /// Returns false for those probes, which the request metrics leave out.
+    /// Returns false for the ApiVersions requests with which nodes probe each other. In the request metrics, they would
+    /// hide those of clients.
     fn is_counted(&self) -> bool {
         self.api != Api::ApiVersions || !self.session.peer().is_peer()
     }

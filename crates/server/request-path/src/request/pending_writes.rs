@@ -34,8 +34,8 @@ impl PendingWrites {
         }
     }
 
-    /// Writes each partition's queue, and empties the list. The consumers and followers that this wakes are added to
-    /// `readers`.
+    /// Writes each partition's queued batches to its log, and empties the list. The requests that have queued them get
+    /// the results. `readers` counts the waiting fetches that this wakes, until they have run.
     pub(super) fn write(&mut self, readers: &Precedence) {
         // Each partition stays in the list once, at its first position.
         if std::mem::take(&mut self.may_repeat) {
@@ -46,7 +46,7 @@ impl PendingWrites {
 
         let write_all = || self.partitions.iter().for_each(|partition| partition.write_log());
         // On a slow disk, each write hands the worker's other tasks to another thread. For several partitions, one
-        // hand-off around all writes costs less.
+        // hand-off around all writes costs less. The first partition's log decides whether the disk counts as slow.
         match &self.partitions[..] {
             [first, _, ..] => first.block_if_slow(write_all),
             _ => write_all(),

@@ -21,7 +21,7 @@ use types::{ErrorCode, Uuid};
 
 /// Pairs of producer and partition that are remembered. The log's own list of rejections covers further ones.
 const MAX_ENTRIES: usize = 1_024;
-/// The batches that can follow a rejected one. An idempotent producer has at most five in flight.
+/// The most batches that get a rejected one's error. An idempotent producer has at most five in flight.
 const MAX_FOLLOWERS: u8 = 8;
 /// The time that a response may take to reach the producer, and its last batches to arrive here.
 const TRANSIT: Duration = Duration::from_secs(10);
@@ -64,6 +64,7 @@ pub struct SentBatch {
 /// The latest rejected batch of each producer and partition.
 #[derive(Debug, Default)]
 pub struct RejectedBatches {
+    /// Whether there are entries. It can be read without the lock.
     has_any: AtomicBool,
     state: Mutex<State>,
 }
@@ -71,7 +72,7 @@ pub struct RejectedBatches {
 #[derive(Debug, Default)]
 struct State {
     entries: BTreeMap<Key, Rejected>,
-    /// No entry counts from then on.
+    /// The time at which the last entry expires.
     until: Duration,
 }
 
@@ -100,7 +101,8 @@ impl RejectedBatches {
         !self.has_any.load(Ordering::Relaxed)
     }
 
-    /// A batch has failed with a retriable error. The responses before it can take the request's `timeout`.
+    /// Remembers that a batch has failed with a retriable error. The error may wait behind earlier responses for the
+    /// request's `timeout`, so the entry lasts that long, plus `TRANSIT`.
     pub fn note(&self, batch: SentBatch, code: ErrorCode, now: Duration, timeout: Duration) {
         // These codes say that the batch may be in the log, which is not true of the batches behind it.
         // Those get NOT_ENOUGH_REPLICAS, which is retriable and means that nothing was appended.

@@ -59,7 +59,7 @@ pub enum Admission {
     Soon,
     /// An earlier batch must be retried first.
     Later,
-    /// The same, and the producer retries in the wrong order.
+    /// The same, and the producer retries in the wrong order, so the caller also delays the error response.
     LaterAndReordered,
 }
 
@@ -125,7 +125,10 @@ impl RetryOrder {
 }
 
 impl Failed {
+    /// Admits a batch only if it is the oldest in the list. A batch that is not listed joins the end of the list,
+    /// because it must follow the failed ones.
     fn admit(&mut self, batch: Fingerprint, now: Duration) -> Admission {
+        // The list is full. The batch is rejected without being remembered.
         let Some(index) = self.position_of(batch) else { return Admission::Later };
         // The oldest failed batch has its turn. If it fails again, `note_failure` puts it back.
         if index == 0 {
@@ -135,10 +138,12 @@ impl Failed {
             self.until = now + RETRY_TIMEOUT;
             return Admission::Now;
         }
+        // The last admitted batch has not failed, so the caller can hold this one until its turn.
         if self.is_recovering {
             return Admission::Soon;
         }
 
+        // The batch is rejected either way. `expected` only shows whether the retries arrive in their original order.
         let expected = std::mem::replace(&mut self.expected, index + 1);
         if index == expected { Admission::Later } else { Admission::LaterAndReordered }
     }

@@ -31,7 +31,7 @@ use super::retry_order::RetryOrder;
 
 /// About how much memory a group takes beside its name.
 const GROUP_BYTES: usize = 64;
-/// A connection names its caller before it authenticates.
+/// The limit on a caller's JSON, which a connection can send before it authenticates.
 const MAX_CALLER_BYTES: usize = 2_048;
 
 /// The node's state for one connection.
@@ -47,6 +47,7 @@ pub struct Session {
     /// About how much memory those groups take.
     group_bytes: AtomicUsize,
     decisions: Mutex<DecisionCache>,
+    /// The topics that the connection may read or write, and the client's quotas.
     cache: Mutex<ConnectionCache>,
     /// The client's software name and version, from its ApiVersions request.
     software: OnceLock<Introduced>,
@@ -54,9 +55,9 @@ pub struct Session {
     caller: OnceLock<Box<Caller>>,
     /// The requests that may have reached a controller more than once.
     repeated_requests: AtomicUsize,
-    /// [`Session::flush_appends`] writes them.
+    /// The partitions with queued batches, which [`Session::flush_appends`] writes.
     pending_writes: Mutex<PendingWrites>,
-    /// The nanoseconds that writing them took, if a request quota exists. The next response is charged with them.
+    /// The nanoseconds that those writes took, if a request quota exists. The next response is charged with them.
     write_time: AtomicU64,
     /// The consumers and followers that this connection's writes have woken. They run before its responses.
     readers: Precedence,
@@ -74,12 +75,15 @@ pub struct Session {
     may_hang: AtomicBool,
     /// The resources for which the connection has sent a routine request, which the history of changes only counts.
     routines: Routines,
+    /// The state of a connection that has sent a request with ClusterAction, as other nodes do.
     peer: PeerState,
     /// What a consumer's last Fetch has left for its next one.
     consumer: Mutex<KeptConsumer>,
     alarm: Alarm,
     share_sessions: ConnectionSessions,
+    /// The idempotent batches that have failed with a retriable error.
     rejected_batches: RejectedBatches,
+    /// Keeps the batches of a producer without idempotence in order while the Schema Registry is down.
     retry_order: RetryOrder,
     usage: ClientUsage,
     /// Keeps the connection in the node's list of clients until the session is dropped.
@@ -98,13 +102,15 @@ impl Drop for Postponed<'_> {
 }
 
 impl Session {
-    /// Creates the session, and registers it in the node's list of clients.
+    /// Creates the session, and registers it in the node's list of clients. `security` has the listener's settings, and
+    /// `info` the connection's id, its peer, and the client's TLS certificate, if it has presented one.
     pub fn new(
         node: &Node,
         info: ConnectionInfo,
         security: Arc<ListenerSecurity>,
         for_controllers: bool,
     ) -> Arc<Session> {
+        // The list of clients needs a weak reference to the session, which in turn owns the registration.
         Arc::new_cyclic(|session: &Weak<Session>| Session {
             authentication: Authentication::new(&security, info.certificate.as_deref(), node.clock.monotonic()),
             usage: ClientUsage::new(node.clock.now_ms()),
@@ -293,8 +299,7 @@ impl Session {
         self.arrivals.load(Ordering::SeqCst)
     }
 
-    /// Returns whether this is the connection's first request.
-    /// Counts a request, which ends the wait of a parked one before it.
+    /// Counts a request, which ends the wait of a parked one before it. Returns whether it is the connection's first.
     pub(crate) fn note_arrival(&self) -> bool {
         let earlier = self.arrivals.fetch_add(1, Ordering::SeqCst);
         if self.watches_arrivals.load(Ordering::SeqCst) {
@@ -348,12 +353,12 @@ impl Session {
         &self.readers
     }
 
-    /// Adds the time of a shared write.
+    /// Adds the time of a `flush_appends`, which writes for several requests at once.
     pub(crate) fn add_write_time(&self, took: Duration) {
         self.write_time.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// The time of the shared writes since the last call.
+    /// The time that was added since the last call.
     pub(crate) fn take_write_time(&self) -> Duration {
         Duration::from_nanos(self.write_time.swap(0, Ordering::Relaxed))
     }

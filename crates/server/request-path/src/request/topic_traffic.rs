@@ -25,21 +25,30 @@ impl Context {
     }
 
     pub(crate) fn count_fetched(&self, topic: &Topic, bytes: u64) {
+        // The topic's `bytes_out` includes the web console's fetches, so their part is counted separately.
         if bytes > 0 && self.client_id() == activity_reports::CONSOLE_CLIENT_ID {
             topic.counts().console_bytes_out.add(bytes);
         }
         self.count(topic.id(), Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
     }
 
-    /// Counts fetched bytes by partition. The console is no consumer.
-    pub(crate) fn count_served(&self, topic: &Topic, served: impl Iterator<Item = (i32, usize)>) {
+    /// Adds the bytes that a consumer has fetched to the load of each replica on this broker, which reassignments are
+    /// planned with. `served` has partition numbers with their bytes. The web console does not count as a consumer.
+    /// `rack` is the consumer's, and is empty unless replicas are selected by rack.
+    pub(crate) fn count_served(&self, topic: &Topic, served: impl Iterator<Item = (i32, usize)>, rack: &str) {
         if self.client_id() == activity_reports::CONSOLE_CLIENT_ID {
             return;
         }
+        let is_own_rack = || {
+            let image = self.node.cluster.image();
+            image.broker(self.node.id).is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+        };
+        let is_in_rack = !rack.is_empty() && is_own_rack();
+
         let replicas = topic.replicas();
         for (number, bytes) in served.filter(|(_, bytes)| *bytes > 0) {
             if let Some(partition) = replicas.get(number) {
-                partition.count_served(bytes);
+                partition.count_served(bytes, is_in_rack);
             }
         }
     }

@@ -40,6 +40,7 @@ use super::connection::Connection;
 use super::history::NamedPartition;
 use super::script::Cut;
 use super::shape::{LOG_DIR, Shape};
+use super::unfit::Blocked;
 use super::world::World;
 
 pub(super) const TOPIC: &str = "t";
@@ -340,6 +341,19 @@ fn only_replica_after_a_reassignment_fsyncs_what_it_has_copied() {
     world.restart(B);
     world.settle();
     assert_eq!(world.values(), ["moved"]);
+}
+
+#[test]
+fn new_replica_replaces_the_only_one_after_its_fsync() {
+    let mut world = cluster(&shape(1), &[A], &[]);
+    world.write(A, "moved");
+    world.hang_disk(B, Blocked::DiskThreads, 1_000);
+    let mut client = world.client("admin");
+    assert!(world.complete(async move { admin::reassign(&mut client, &place(), vec![B]).await }));
+
+    world.wait_for("P11: the reassignment does not end", WAIT_MS, |world| world.registration().replicas == [B]);
+    let synced_offset = world.replica(B).map(|replica| replica.log().synced_offset());
+    assert_eq!(synced_offset, Some(1), "D2: the old replica was removed before the copy was on disk");
 }
 
 #[test]

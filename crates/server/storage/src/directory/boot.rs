@@ -41,6 +41,7 @@ impl LogDirectory {
     pub(super) fn read_boot(&self) -> Segments {
         let path = self.path.join(names::BOOT);
         let Ok(content) = self.disk.read(&path) else { return Segments::Torn };
+        // If the directory fails later, this file is removed.
         self.health.run.remove_on_discard(&self.disk, path);
 
         let text = String::from_utf8_lossy(&content);
@@ -51,8 +52,9 @@ impl LogDirectory {
             return Segments::Torn;
         };
 
-        // `chown` also updates the change time, so a new change time alone indicates a copy only if the file lacks the
-        // identity.
+        // The identity is the creation time or the inode number of `meta.properties`, which a copy does not preserve.
+        // `chown` also updates the change time, so a new change time indicates a copy only if the recorded identity
+        // differs too, or if an earlier build has recorded none.
         let is_unchanged = changed_ns == current_ns;
         let is_copy = !is_unchanged && identity.first().is_none_or(|line| line.parse() != Ok(current_identity));
         if is_copy {

@@ -29,14 +29,16 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed?,
         };
+        // The fingerprint is a checksum of `description`. The entries are sorted by name, and `stamp.id` is the inode
+        // number.
         let mut description = Vec::new();
         let mut segments = Vec::new();
         for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
             description.extend_from_slice(entry.name.as_bytes());
-            // A gap marker is an empty file whose name has the gap limits: the offsets below which the log may have
-            // gaps.
-            // Earlier versions compute a different fingerprint. They then load the log from its files and remove the
-            // marker, which their appends and compactions would leave outdated.
+            // A gap marker is an empty file whose name has the gap limits: the offsets below which the log may lack
+            // offsets without being corrupt, as after compaction. Earlier versions of Vltava do not know markers, and
+            // this byte makes their fingerprint differ. They then load the log from its files and remove the marker,
+            // which their appends and compactions would leave outdated.
             description.push(u8::from(is_gap_marker(&entry.name)));
             description.extend([entry.length, stamp.id, stamp.modified_ns as u64].map(u64::to_be_bytes).as_flattened());
             if let Some((base_offset, names::LOG)) = names::parse_file_name(&entry.name) {
@@ -51,6 +53,7 @@ impl Listing {
     /// fingerprint taken at shutdown does not reveal files that were changed while the node ran.
     pub(super) fn changes_since(&self, closed: &ClosedLog) -> Changes {
         let before = &closed.summary.segments;
+        // A summary in version 0 of the format has no fingerprint, so only its segments are compared.
         if self.segments.last() != before.last() {
             Changes::LastSegment
         } else if self.segments != *before || closed.fingerprint.is_some_and(|before| before != self.fingerprint) {

@@ -23,7 +23,7 @@ use crate::threads::on_threads;
 const LOGS_PER_THREAD: usize = 32;
 const MAX_CHECKPOINT_THREADS: usize = 4;
 
-/// The CRC and length of each file's content.
+/// The CRC and length of the content that was last written to each file.
 pub(super) type Written = HashMap<&'static str, (u32, usize)>;
 
 /// Per file, the entries to preserve: those of unusable logs, and those of logs that the next writer may not know yet.
@@ -54,7 +54,8 @@ impl LogDirectory {
     pub fn write_checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
-        // The logs are fsynced, so this is a cheap moment to switch the journal's files.
+        // The logs are fsynced, so this is a cheap moment to switch the files of the journal, their shared write-ahead
+        // log.
         self.health.journal.checkpoint(&self.health)
     }
 
@@ -109,8 +110,10 @@ impl LogDirectory {
         lines.retain(|_, offset| *offset > 0);
         let content = offset_checkpoint::encode(lines.into_iter());
 
-        // The epochs are read after the high watermarks and written before them, so that no record below a high
-        // watermark has a later epoch than the stored one.
+        // A second file has each log's latest leader epoch. If a replica later lacks committed records, a higher epoch
+        // at their offsets shows that they were replaced, and so are lost. The epochs are read after the high
+        // watermarks and written before them, so that no record below a high watermark has a later epoch than the
+        // stored one.
         if name == names::HIGH_WATERMARKS {
             self.write_if_changed(&mut written, names::COMMITTED_EPOCHS, &self.encode_epochs(logs))?;
         }
@@ -130,7 +133,8 @@ impl LogDirectory {
     /// Removes the entries of deleted partitions, so that a new log of the same name does not inherit them. Call it
     /// after [`Log::delete`] and before [`LogDirectory::create_log`].
     pub fn remove_checkpoints(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
-        // This keeps the next startup from expecting the logs because `vltava-run` lists them.
+        // `vltava-run` lists the segments of the running process. This keeps the next startup from expecting these
+        // logs.
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
         self.remove_deletions(partitions)?;
@@ -164,7 +168,8 @@ impl LogDirectory {
             })
         };
 
-        // `vltava-run` gets the log's end offset and segments, against which a startup after a crash checks the log.
+        // `vltava-run` gets the log's end offset and segments, against which a startup after a crash checks the log. If
+        // the fsync fails, `sync` discards that file instead of returning an error.
         self.health.run.append(|| log.end_line());
         self.health.run.sync();
         self.store_deletions(std::iter::once(log))?;
@@ -267,6 +272,7 @@ impl LogDirectory {
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
         self.write_cleaned_offsets()?;
+        // All logs are fsynced, so this removes the journal's files.
         self.health.journal.close(&self.health)?;
 
         // With a broker epoch in the marker, the next startup needs neither `vltava-run` nor `vltava-boot`, which this

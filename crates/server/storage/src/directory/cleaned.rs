@@ -42,10 +42,11 @@ impl LogDirectory {
     }
 
     /// Raises the offset up to which a log is compacted. The write may be deferred until
-    /// [`LogDirectory::write_cleaned_offsets`].
+    /// [`LogDirectory::write_cleaned_offsets`], which runs at the cleaner's next scan and at a clean shutdown.
     pub fn raise_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.with_cleaned(|cleaned| {
-            // `has` is false for a log that was deleted or moved to another directory.
+            // `has` is false for a log that was deleted or moved to another directory. A new log of the same name would
+            // inherit its entry.
             if !self.has(log) || cleaned.offsets.get(log.partition()).is_some_and(|known| *known >= offset) {
                 return Ok(());
             }
@@ -72,6 +73,7 @@ impl LogDirectory {
 
     /// Changes offsets, and writes them if `change` returns true. After an error, nothing has changed.
     pub(super) fn edit_cleaned(&self, change: impl FnOnce(&mut Offsets) -> bool) -> Result<(), StorageError> {
+        // This fails if the directory is offline.
         self.health.check()?;
         self.with_cleaned(|cleaned| {
             let mut offsets = cleaned.offsets.clone();

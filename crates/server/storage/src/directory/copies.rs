@@ -80,8 +80,8 @@ pub struct Stray {
     pub truncation: Option<Truncation>,
     /// The size of its segment files.
     pub bytes: u64,
-    /// A failback mirrors a standby cluster back to the original one.
-    /// The copy was made by a failback. Earlier versions marked only the copy of a split transaction.
+    /// The copy was made by a failback, which mirrors a standby cluster back to the original one. Earlier versions
+    /// marked only the copy of a split transaction.
     pub is_from_failback: bool,
     /// This is a whole log that lacked segments or its topic id. It is removed once its replica has the same batches.
     pub is_replaced: bool,
@@ -274,7 +274,8 @@ impl LogDirectory {
         self.write_copy_within(source, reason, max_bytes)
     }
 
-    /// Writes a copy. If `max_bytes` is set, it overrides the directory's size limit for copies.
+    /// Writes a copy, and returns its path and the number of bytes that did not fit. If `max_bytes` is set, it
+    /// overrides the directory's size limit for copies.
     fn write_copy_within(
         &self,
         source: CopySource<'_>,
@@ -283,22 +284,27 @@ impl LogDirectory {
     ) -> Result<(PathBuf, u64), StorageError> {
         let CopySource { partition, topic_id, epoch, offsets: Range { start: from, end }, high_watermark, each_slice } =
             source;
+        // This fails if the log directory is offline.
         self.health.check()?;
         let mut budget = self.copies.lock();
         let mut left = max_bytes.map_or_else(|| self.copy_allowance(&mut budget, reason), Ok)?;
 
-        // A retry gets the same name. At the limit, all marker files of a partition share one directory.
+        // The id depends only on what is copied and why, so a retry gets the same name. If no byte fits, the copy has
+        // only a marker, and the zero id makes all such copies of a partition share one directory.
         let id_input = format!("{topic_id} {from} {epoch}");
         let id = u128::from(crc_fast::crc32_iscsi(id_input.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
         let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
         let path = self.path.join(names::stray_directory(partition, id));
         // The copy at this path may change, so an earlier comparison with the log is void.
         budget.different.remove(&path);
+        // Unlike `StorageError::io`, this also takes the log directory offline, unless the disk is only full.
         let failed = |error| self.failed("write", &path, error);
         self.disk.create_dir_all(&path).map_err(failed)?;
 
         let mut kept = 0;
         let mut omitted = 0;
+        // `each_slice` calls this with the part of each segment file that has the records, and the offset that names
+        // the file.
         each_slice(&mut |base_offset, slice| {
             let name = names::file_name(base_offset, names::LOG);
             let copied = self.copy_slice(&slice, left, &path.join(name)).map_err(failed)?;
@@ -310,7 +316,9 @@ impl LogDirectory {
         })?;
         budget.used += kept + OVERHEAD;
 
-        // `marks.split` means that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
+        // A failover can split a transaction, so that the cluster keeps only a part of it. A copy that starts with such
+        // a transaction later gets the file `SavedCopy::SPLIT`, which earlier versions did not always create.
+        // `marks.split` tells `vltava log resend` that it can rely on the absence of that file.
         let marker = format!(
             "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
              kept.bytes={kept}\nomitted.bytes={omitted}\nmarks.split=true\n",
@@ -398,6 +406,7 @@ fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         return Ok(false);
     }
 
+    // With these arguments, the read returns only the batch at the offset.
     let max_bytes = 1;
     let min_one_batch = true;
     let slice = log.read(offset, max_bytes, min_one_batch, Isolation::HighWatermark)?.slice;

@@ -1,6 +1,6 @@
 //! Monitors a log directory's free disk space, and keeps a reserve file to release when the disk is full.
 //!
-//! An append only reads one byte in memory. This module queries the file system periodically.
+//! This module queries the file system periodically, so an append only reads the resulting level from memory.
 
 use std::io;
 use std::time::Duration;
@@ -61,7 +61,8 @@ impl LogDirectory {
 
     /// Marks the disk as slow after a slow I/O call, so that the next writes do not block a worker thread.
     pub fn expect_slow_writes(&self) {
-        // The longest duration gives the full penalty, and `Slept` makes it count without further evidence.
+        // This reports a write of the longest duration, so the disk counts as slow for the longest time. `Slept` says
+        // that the thread waited for the disk, and was not merely preempted.
         self.health.slowness.record_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
 
@@ -78,16 +79,19 @@ impl LogDirectory {
         self.health.take_padding_flag()
     }
 
-    /// Queries the free space and updates the level, which decides whether producers and coordinators may write.
-    /// Creates the reserve file if it is missing and there is enough space.
+    /// Queries the free space and updates the level, which decides whether producers and coordinators may write. The
+    /// levels are ordered: `Enough`, `Little` (a warning), `Scarce` (no produce requests) and `Exhausted` (read-only).
+    /// Creates the reserve file if it is missing and the level is below `Scarce`.
     pub fn update_space_level(&self, thresholds: &SpaceThresholds) -> io::Result<SpaceLevel> {
+        // An offline directory keeps its last level.
         if self.failure().is_some() {
             return Ok(self.space_level());
         }
         let space = self.disk.free_space(&self.path)?;
         let thresholds = thresholds.on_disk_of(space.total);
 
-        // The space that the reserve file will take is not available for logs.
+        // The reserve file is missing at first, and after a full disk has released it. The space that it will take is
+        // not available for logs.
         let missing = if self.has_reserve() { 0 } else { thresholds.reserve };
         let mut level = thresholds.level(space.available.saturating_sub(missing), self.space_level());
         // A quota can make the reported free space unusable. So producers are rejected if the reserve cannot be
@@ -108,7 +112,7 @@ impl LogDirectory {
         let path = self.path.join(names::RESERVE);
         let created = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(bytes));
         created.map_err(|error| {
-            // Free the space that was partly allocated.
+            // Free the space that was partly allocated. `failed` takes the directory offline unless the disk is full.
             let _ = self.disk.remove_file(&path);
             self.failed("write", &path, error)
         })?;

@@ -44,7 +44,8 @@ impl LogDirectory {
         meta.check_owner(path, cluster_id, node_id)
     }
 
-    /// Like [`LogDirectory::format`], but with a given directory id.
+    /// Formats a directory: creates it, and writes `meta.properties` with `id` as the directory id. Fails if that file
+    /// exists. [`LogDirectory::format`] does the same with a random id.
     pub fn format_with_id(
         disk: &Disk,
         path: &Path,

@@ -37,8 +37,8 @@ pub(super) enum Segments {
     Copied,
 }
 
-/// A token is the number by which the journal's entries name a segment.
-/// The open segments of a replay by token, each with its path.
+/// The open segments of a replay, each with its path. The key is the token, the number by which the journal's entries
+/// name a segment.
 type Replays<'t> = BTreeMap<u64, (&'t Path, Replay)>;
 
 impl LogDirectory {
@@ -107,6 +107,7 @@ impl LogDirectory {
     /// Removes the replayed files, or renames them if they are corrupt. The removal of `vltava-run` must already be
     /// durable: if this startup is interrupted, the next one would otherwise find that file without a corrupt journal,
     /// and treat the logs as intact.
+    /// `vltava-run` is the file from which a start after an unclean shutdown decides whether the logs are intact.
     pub(super) fn retire_journal(&self, files: &[JournalFile], segments: Segments) -> Result<(), DirectoryError> {
         // The guard is an empty directory that exists while the journal does, and keeps Apache Kafka from starting.
         let guard = self.path.join(names::JOURNAL_GUARD);
@@ -216,12 +217,15 @@ impl LogDirectory {
     }
 
     /// Keeps a copy of the entries that are missing from their segments, unless retention or compaction removed them.
+    /// Each of `targets` is a segment for which the journal has batches. It has no replay if the segment is gone.
     fn keep_unapplied(
         &self,
         files: &mut [JournalFile],
         targets: &[Target],
         replays: &Replays<'_>,
     ) -> Result<(), DirectoryError> {
+        // These two checkpoint files have a line for each partition: the offset up to which it is compacted, and its
+        // log start offset.
         let cleaned_to = self.cleaned_to().map_err(|error| self.write_failed(names::CLEANED_TO, &error))?;
         let log_starts =
             self.read_offsets(names::LOG_STARTS).map_err(|error| self.write_failed(names::LOG_STARTS, &error))?;
@@ -230,10 +234,12 @@ impl LogDirectory {
         for file in files.iter() {
             file.each_entry(&self.disk, |token, entry| {
                 let Some((target, batches)) = unapplied.get_mut(&token) else { return Ok(()) };
-                // The checkpoint lines do not apply to the records of an earlier topic, or of a removed directory.
+                // The checkpoint lines apply only with `has_log`, that is, if the target's topic has segments of the
+                // partition in this directory. They do not describe an earlier topic of that name, or a removed log.
                 let lines =
                     [&cleaned_to, &log_starts].into_iter().filter_map(|offsets| offsets.get(&target.name.partition));
-                // Retention, a deletion or compaction explains a missing record below this offset.
+                // Retention, a deletion or compaction explains a missing record below this offset. `first_offset` is
+                // the base offset of the partition's first segment.
                 let kept_from = lines.filter(|_| target.has_log).copied().fold(target.first_offset, Offset::max);
                 let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
                 if !is_obsolete && !replays.get(&token).is_some_and(|(_, replay)| entry.is_in(&replay.file)) {
@@ -258,7 +264,8 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Returns the number of bytes that did not fit into the limit for copies.
+    /// Writes the batches to a copy of truncated records, from which an operator can produce them again. Returns the
+    /// number of bytes that did not fit into the limit for such copies.
     fn keep_batches(&self, target: &Target, bytes: &[u8]) -> Result<u64, StorageError> {
         let partition = &target.name.partition;
         let offsets = offsets_of(bytes).unwrap_or_default();

@@ -1,5 +1,6 @@
-//! Loads a directory's logs at startup. After a clean shutdown of Vltava, the summary describes each partition whose
-//! files are unchanged. Every other partition is loaded from its files, and recovered unless it was closed cleanly.
+//! Loads a directory's logs at startup. A clean shutdown of Vltava writes the *summary*, a file with each log's offsets
+//! and segments. It describes each partition whose files are unchanged. Every other partition is loaded from its files,
+//! and recovered unless it was closed cleanly.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -104,7 +105,9 @@ impl LastRun {
 
 /// How a partition is loaded.
 enum Source<'r> {
+    /// From the summary of the clean shutdown, without opening a file.
     Summary(&'r Summary),
+    /// From its files, with what the last process has recorded about it.
     Files(Hints),
 }
 
@@ -133,7 +136,8 @@ impl LogDirectory {
         // `run` is the file `vltava-run`, in which the last process recorded the end offset and the segments of each
         // log.
         let mut run = self.read_run();
-        // The page cache counts as intact only if that file does not contradict `vltava-boot`.
+        // `Cached` means that the boot id in the file `vltava-boot` is the current one, so the page cache has kept all
+        // writes. If the run file has another boot id, the segments may lack what was not fsynced (`Torn`).
         if last.segments == Segments::Cached && run.as_ref().is_some_and(RunFile::has_other_boot_id) {
             last.segments = Segments::Torn;
         }
@@ -143,8 +147,10 @@ impl LogDirectory {
             tracing::warn!(%directory, "the directory was copied without a clean shutdown; reading all segments");
         }
 
+        // The journal is the directory's write-ahead log. This writes its batches back into the segments, and returns
+        // its files, which `retire_journal` removes below.
         let journals = self.replay_journal(last.segments)?;
-        // After a clean shutdown with a broker epoch, the file says nothing about the logs, so `run` becomes `None`.
+        // After a clean shutdown with a broker epoch, the run file does not describe the logs, so `run` is cleared.
         let stopped_run = run.take_if(|_| last.marker_epoch.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         // The segments below `closed_end` were complete and the machine has not restarted, so none can be torn. A copy
@@ -165,11 +171,13 @@ impl LogDirectory {
                 Some(closed) => closed.summary.segments.clone(),
                 None => listed?.segments(partition, hints.recovery_point),
             };
+            // The result is the offset at which the first hole starts: within the log, or else before its first
+            // segment.
             let missing = self
                 .find_missing_segment(partition, &expected, hints.log_start, hints.recovery_point)
                 .or_else(|| self.find_missing_start(partition, listed?.max_first_segment(partition), hints.log_start));
-            // Only the summary has a checksum. A leader with a log start offset that is too high would make its
-            // followers delete records.
+            // A checkpointed log start above the summary's counts as a hole too, because only the summary has a
+            // checksum. A leader with a log start offset that is too high would make its followers delete records.
             let start = last.closed(partition).map(|closed| closed.summary.log_start);
             let missing =
                 missing.or(start.filter(|start| *start < hints.log_start && *partition.topic != *CLUSTER_METADATA));
@@ -217,6 +225,7 @@ impl LogDirectory {
         // Later startups must not mistake the corruption for a torn write either. Recovery never truncates below the
         // recovery point, so that is raised beyond the corruption.
         for FailedLog { partition, error } in &loaded.failed {
+            // Recovery has noted the offset of the corrupt batch, if it has found one.
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
             let end = closed_end(partition).max(corrupt_end);
             if !matches!(error, StorageError::Corrupt { .. }) {
@@ -228,7 +237,8 @@ impl LogDirectory {
             }
         }
 
-        // If a power failure lost a segment, recovery truncates the log before it, which leaves no hole.
+        // If a power failure lost a segment, recovery truncates the log before it, which leaves no hole. That is so if
+        // the log ends at or before the hole's start.
         for log in loaded.logs.iter().filter(|log| missing.get(log.partition()) >= Some(&log.log_end_offset())) {
             // This takes the log off the list of those with missing segments.
             self.accept_missing_segments(log.partition())
@@ -239,8 +249,8 @@ impl LogDirectory {
         for log in &loaded.logs {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
         }
-        // A deletion records that a leader has deleted records on purpose, which distinguishes a log start from a lost
-        // file.
+        // This loads, for each log, the note that a leader has deleted records on purpose. It distinguishes an advanced
+        // log start from a lost file.
         self.load_deletions(&loaded.logs);
 
         // These are each log's topic id and latest leader epoch when the high watermarks were checkpointed.
@@ -280,6 +290,8 @@ impl LogDirectory {
         if let Some(run) = run.filter(|_| is_complete) {
             self.check_run(run, &loaded, &recovery_points, &high_watermarks);
         }
+        // After a clean shutdown, the run file only passes on which fenced brokers hold no committed record above this
+        // directory's recovery points.
         if let Some(run) = stopped_run {
             self.check_stopped_run(run, &loaded);
         }
@@ -347,7 +359,7 @@ impl LogDirectory {
         }
 
         // Kafka's quorum appends to the metadata log without removing the marker, so that log never relies on the
-        // summary.
+        // summary. Neither does a log whose summary has no fingerprint of its files, as in format version 0.
         // The summary must also agree with the checkpointed log start. Only a tiered log may start before its first
         // segment.
         let is_current = hints.clean
@@ -574,7 +586,8 @@ impl LogDirectory {
         for entry in entries.iter().filter(|entry| entry.is_dir && !futures.contains(&entry.name)) {
             match names::parse_directory(&entry.name) {
                 DirectoryName::Deleted => {}
-                // A future directory is the incomplete copy of a replica that was moving here.
+                // A future directory is the incomplete copy of a replica that was moving here. Its partition is unknown
+                // if the name may have been truncated.
                 DirectoryName::Future(partition) => moving.extend(partition),
                 DirectoryName::Partition(_) | DirectoryName::Stray | DirectoryName::Other => continue,
             }

@@ -133,6 +133,7 @@ impl LogDirectory {
     }
 
     fn store_losses(&self, losses: Vec<Loss>) -> Result<(), StorageError> {
+        // This fails if the directory is offline.
         self.health.check()?;
         self.write_durably(&self.path.join(names::LOSSES), &losses::encode_losses(&losses))?;
         *self.losses.lock() = losses;
@@ -141,6 +142,7 @@ impl LogDirectory {
 
     /// The content of `vltava-epoch-checkpoint`. It changes only with the leader epochs.
     pub(super) fn encode_epochs(&self, logs: &[Arc<Log>]) -> Vec<u8> {
+        // `has` excludes a log that was moved or deleted after `logs` was listed.
         let is_listed = |log: &&Arc<Log>| self.has(log) && *log.partition().topic != *CLUSTER_METADATA;
         let line = |log: &Arc<Log>| Some((log.partition().clone(), (log.topic_id(), log.latest_epoch()?)));
         losses::encode_epochs(&logs.iter().filter(is_listed).filter_map(line).collect())
@@ -169,7 +171,9 @@ impl LogDirectory {
         Ok(absent)
     }
 
-    /// Reads the stored losses, and adds those found at this startup. Returns true if there are new ones.
+    /// Reads the stored losses, and adds those found at this startup. The other arguments are the checkpoints of the
+    /// last process, with which the `loaded` logs are compared. Returns true if it has found any loss, even one that
+    /// was already stored, so that the caller lowers the checkpointed high watermarks.
     pub(super) fn record_losses(
         &self,
         loaded: &LoadedLogs,
@@ -195,6 +199,7 @@ impl LogDirectory {
             let known = &mut losses[start..end];
 
             // An interrupted startup may have recorded this loss, and may have lowered the checkpointed epoch since.
+            // So the states are compared without the epoch in `Short`.
             let is_same =
                 |known: &&mut Loss| known.end == loss.end && discriminant(&known.state) == discriminant(&loss.state);
             if let Some(same) = known.iter_mut().find(is_same) {
@@ -229,6 +234,7 @@ impl LogDirectory {
     /// Returns the holes in a copied directory that compaction does not explain. A log with a hole is fetched again if
     /// it has other replicas.
     fn holes(&self, loaded: &LoadedLogs) -> Result<Vec<Loss>, StorageError> {
+        // Recovery has collected the offsets that are missing between the segments of each copied log.
         let mut holes = self.health.run.take_holes();
         if holes.is_empty() {
             return Ok(Vec::new());
@@ -243,6 +249,7 @@ impl LogDirectory {
             Some(Loss { partition, topic_id, first: offsets.start, end: offsets.end, state: LossState::Hole })
         });
         let losses: Vec<Loss> = losses.collect();
+        // This lists the partitions in a file as lacking a closed segment, each with the offset at which that starts.
         self.add_missing_segments(losses.iter().map(|loss| (loss.partition.clone(), loss.first)).collect())?;
         Ok(losses)
     }
@@ -252,7 +259,7 @@ fn find_log<'l>(loaded: &'l LoadedLogs, partition: &TopicPartition) -> Option<&'
     loaded.logs.binary_search_by(|log| log.partition().cmp(partition)).ok().map(|index| &loaded.logs[index])
 }
 
-/// The logs that are absent or end below their checkpointed high watermark. A corrupt log keeps its checkpoint.
+/// The logs that are absent or end below their checkpointed high watermark. A log that failed to load is left out.
 fn short_logs(
     loaded: &LoadedLogs,
     high_watermarks: &Offsets,

@@ -13,10 +13,11 @@ use crate::segment::SpaceLevel;
 pub struct LogDirectories(Vec<Arc<LogDirectory>>);
 
 impl LogDirectories {
-    /// Creates the list. Fails if two directories have the same id.
+    /// Creates the list. Fails if two directories have the same `directory.id`, which means that one is a copy.
     pub fn new(directories: Vec<Arc<LogDirectory>>) -> Result<LogDirectories, DirectoryError> {
         for (index, directory) in directories.iter().enumerate() {
-            // All offline placeholders share one reserved id, so they are not copies of each other.
+            // A directory that cannot be used is represented by an offline placeholder. These all have the same
+            // reserved id, and are not copies of each other.
             let is_copy = |other: &&Arc<LogDirectory>| other.id() == directory.id() && !directory.id().is_reserved();
             if let Some(other) = directories[..index].iter().find(is_copy) {
                 return Err(DirectoryError::SameId(other.path().to_owned(), directory.path().to_owned()));

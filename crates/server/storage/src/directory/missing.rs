@@ -33,6 +33,7 @@ impl LogDirectory {
 
     /// Adds a log to [`LogDirectory::replaced_logs`], or removes it if `end` is `None`.
     pub fn set_replaced(&self, partition: &TopicPartition, end: Option<Offset>) -> Result<(), StorageError> {
+        // The closure returns whether it has changed the list, and only then is the file written.
         self.edit(names::REPLACED_LOGS, |ends| match end {
             Some(end) => ends.insert(partition.clone(), end) != Some(end),
             None => ends.remove(partition).is_some(),
@@ -41,6 +42,7 @@ impl LogDirectory {
 
     /// Keeps the checkpointed offsets of a loaded log that stays offline.
     pub fn keep_offline(&self, log: &Log) {
+        // The checkpoint files keep these entries, although the log is not among those that their writer lists.
         let mut kept = self.kept.lock();
         for (name, offset) in [
             (names::RECOVERY_POINTS, log.recovery_point()),
@@ -79,9 +81,11 @@ impl LogDirectory {
     }
 
     /// Returns the base offset of the first `expected` segment that is absent or too short, although a later one
-    /// exists. A hole below the recovery point takes priority, so a result before the log start means that there is no
-    /// such hole.
-    /// `expected` has the base offsets and lengths that the last process recorded.
+    /// exists. `expected` has the base offsets and lengths in bytes that the last process recorded.
+    ///
+    /// A hole, which is such a segment between the first existing one and the recovery point, takes priority. So a
+    /// result before the first existing segment means that there is no hole. The metadata log is not checked, and
+    /// neither is a directory that cannot be listed.
     pub(super) fn find_missing_segment(
         &self,
         partition: &TopicPartition,
@@ -94,6 +98,7 @@ impl LogDirectory {
             return None;
         }
         let path = self.path.join(names::partition_directory(partition));
+        // `found` has the same pairs for the segments on disk, in the order of their offsets.
         let found = Listing::of(&self.disk, &path).ok()?.segments;
         let last = found.last()?.0;
         // A segment counts if a later one exists on disk, and it reaches beyond the log start. Its end is the next

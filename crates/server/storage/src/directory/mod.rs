@@ -62,6 +62,7 @@ pub struct LogDirectory {
     health: Arc<Health>,
     /// The last process that used the directory, if startup has found its records.
     previous_run: OnceLock<Run>,
+    /// Whether loading keeps a log start offset that precedes a log's first segment, as that of a tiered log does.
     may_be_tiered: AtomicBool,
     /// Checksums of the checkpoint files, to skip writes that would change nothing.
     written: Mutex<Written>,
@@ -79,7 +80,7 @@ pub struct LogDirectory {
     losses_update: Mutex<()>,
     /// Truncated logs whose checkpoints are not lowered yet.
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
-    /// The file identity of `meta.properties` when it was last read.
+    /// The file identity of `meta.properties` when it was last read. A change shows that the file was replaced.
     meta_identity: AtomicU64,
     _lock: Option<Lock>,
 }
@@ -106,7 +107,7 @@ impl LogDirectory {
         self.disk.write_replacing(&self.path.join(name), content)
     }
 
-    /// Opens and locks a formatted directory.
+    /// Opens and locks a formatted directory. Fails if it belongs to another cluster or node, or is locked already.
     pub fn open(
         disk: &Disk,
         path: &Path,
@@ -148,7 +149,8 @@ impl LogDirectory {
             meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
             _lock: Some(lock),
         };
-        // The reserve is a file that is deleted to make room on a full disk. An earlier process may have left one.
+        // The reserve is a file that is deleted to free space on a full disk. This adopts one that an earlier process
+        // has left.
         directory.find_reserve();
         Ok(directory)
     }

@@ -15,9 +15,9 @@ use crate::segment::PartitionDirectory;
 
 impl LogDirectory {
     /// Moves a log here from another directory of this node while the log is in use. Blocks on disk I/O. This
-    /// directory's checkpoint files cover the log from the moment it arrives. Returns the files to remove from the
-    /// source directory, or the reason why the move stopped. After an error the log is unchanged in the source
-    /// directory, and only the directory that failed is offline.
+    /// directory's checkpoint files cover the log from the moment it arrives. The inner result has the files to remove
+    /// from the source directory, or says whether the move was cancelled or stopped. After a `StorageError` the log is
+    /// unchanged in the source directory, and only the directory that failed is offline.
     pub fn move_log(
         &self,
         log: &Log,
@@ -37,7 +37,8 @@ impl LogDirectory {
         let moved = self.move_via_future_directory(&name, log, from, options);
         self.futures.lock().remove(&name);
 
-        // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
+        // Whether the move has succeeded or not, only one directory has the log. A stale checkpoint entry in the other
+        // affects only a later log of the same name, so a failure to remove it is only logged.
         let stale = if log.is_in(&self.health) { from } else { self };
         if stale.failure().is_none()
             && let Err(error) = stale.remove_checkpoints(std::slice::from_ref(log.partition()))
@@ -47,8 +48,8 @@ impl LogDirectory {
         moved
     }
 
-    /// A stray is a directory whose records the broker keeps but does not serve.
     /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
+    /// A stray is a directory whose records the broker keeps but does not serve.
     pub fn rename_as_stray(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let dir = PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone());
@@ -69,6 +70,7 @@ impl LogDirectory {
         // This runs when the copy is complete, and enters the log in this directory's checkpoint files before it
         // arrives.
         let prepare = || {
+            // The log keeps the offset up to which it is compacted.
             let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)
         };
@@ -76,8 +78,10 @@ impl LogDirectory {
     }
 }
 
-/// Resolves partitions that exist in two directories, because a move was interrupted between its last two steps. Uses
-/// the log with the latest leader epoch, then the longest, then the first. The others are renamed and kept.
+/// Resolves partitions that exist in two directories, because a move was interrupted after the copy got its final name
+/// and before the original was removed. `loaded` has each log directory with the logs found in it at startup. It uses
+/// the log with the latest leader epoch, then the longest, then the first. The others are removed from `loaded`, and
+/// stay on disk as strays.
 ///
 /// Logs with the same name but different topic ids all stay, because only the metadata says which topic exists.
 pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
@@ -89,6 +93,7 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
     }
 
     let mut duplicates: Vec<_> = locations.into_iter().filter(|(_, indexes)| indexes.len() > 1).collect();
+    // The order of a hash map varies, so this makes the order of the renames deterministic.
     duplicates.sort_unstable();
 
     for ((partition, _), indexes) in duplicates {
@@ -109,13 +114,14 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
             }
 
             let kept = log.rename_as_stray()?;
+            // The log's entries in the directory's checkpoint files must not apply to a later log with its name.
             directory.remove_checkpoints(std::slice::from_ref(&partition))?;
             tracing::warn!(
                 %partition,
                 used = %used.display(),
                 kept = %kept.display(),
-                "found a partition in two log directories: using the log with the higher end offset and setting the \
-                 other aside"
+                "found a partition in two log directories: using the log with the later leader epoch, or else the \
+                 higher end offset, and setting the other aside"
             );
         }
     }

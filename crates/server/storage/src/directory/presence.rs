@@ -12,17 +12,18 @@ use crate::error::DirectoryError;
 use crate::names;
 
 impl LogDirectory {
-    /// Takes the directory offline if it is no longer the one that was opened, and returns the reason. Call it every
-    /// second.
+    /// Takes the directory offline if it is no longer the one that was opened, and returns the reason. Returns `None`
+    /// if it is unchanged or already offline. Call it every second.
     pub fn check_presence(&self) -> Option<Arc<str>> {
-        // A replaced file has another identity, so the usual case needs no read.
+        // A file's identity is its creation time, or else its inode number. If it is the same as at the last read, the
+        // file has not been replaced, and need not be read.
         let identity = self.disk.file_identity(&self.path.join(names::META)).ok();
         if identity == Some(self.meta_identity.load(Ordering::Relaxed)) || self.failure().is_some() {
             return None;
         }
 
         let change = match read_meta(&self.disk, &self.path) {
-            // An editor or a restore has replaced only the file.
+            // An editor or a restore has replaced only the file. One that an older version has formatted has no id.
             Ok(Some(meta)) if meta.directory_id.is_none_or(|id| id == self.id) => {
                 self.meta_identity.store(identity.unwrap_or_default(), Ordering::Relaxed);
                 return None;

@@ -4,6 +4,9 @@
 //! acknowledged. Files may still have been removed, truncated or restored from a copy, so each log must also reach its
 //! recovery point, its checkpointed high watermark and its end offset in `vltava-run`, and its identity file must be
 //! the original.
+//!
+//! `vltava-run` is a file in each log directory. It describes the process that uses the directory, and lists the
+//! segments and the end of each log. `health.run` is its writer.
 
 use std::io;
 use std::sync::Arc;
@@ -61,6 +64,7 @@ impl RunFile {
         self.header.boot_id.is_some() && !self.is_same_boot
     }
 
+    /// The partitions whose logs had a nonzero end offset.
     pub(super) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.logs.ends.iter().filter(|(_, end)| **end > 0).map(|(partition, _)| partition)
     }
@@ -113,8 +117,8 @@ impl LogDirectory {
         self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
         let header = Header {
             broker_epoch: run.broker_epoch,
-            // A matching boot id makes the next startup trust the page cache, so it is left out while the logs are in
-            // doubt.
+            // `cache_id` is the boot id together with the mount's generation. A matching one makes the next startup
+            // trust the page cache, so it is left out while the logs are in doubt.
             boot_id: self.cache_id().filter(|_| run.is_intact && !run.has_rebooted),
             is_synced: run.is_synced && run.is_intact,
             meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
@@ -158,10 +162,11 @@ impl LogDirectory {
         Some(RunFile { header, is_same_boot, logs, changed_ns: self.disk.changed_ns(&path).ok()? })
     }
 
-    /// Checks the logs that were loaded after an unclean shutdown. The result is written back, so that it survives a
-    /// process that ends before it registers.
+    /// Checks the logs that were loaded after an unclean shutdown, and stores the result as `previous_run`, from which
+    /// the broker learns whether its logs are complete. The result is also written back to `vltava-run`, so that it
+    /// survives a process that ends before it registers.
     /// `committed` has the checkpointed high watermarks. If files were replaced or flushed records are missing,
-    /// `previous_run` stays `None`.
+    /// `previous_run` stays `None`, so nothing about the logs is guaranteed.
     pub(super) fn check_run(&self, file: RunFile, loaded: &LoadedLogs, recovery_points: &Offsets, committed: &Offsets) {
         let directory = self.path.display();
         if self.is_restored(&file, loaded) {
@@ -177,11 +182,13 @@ impl LogDirectory {
         let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
         let loss_risk = match short {
             Some(partition) => Some(format!("{partition} is shorter than before")),
-            // Recovery has dropped intact batches behind a corrupt one, or the journal was corrupt.
+            // Recovery has dropped intact batches behind a corrupt one, or the directory's write journal was corrupt.
             None if self.health.run.has_discarded_batches() => Some("a log may be corrupt".to_owned()),
             // A power failure tears unacknowledged writes. A killed process seldom does, so within one boot a torn
             // batch counts as a possible loss.
             None if file.is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
+            // The page cache is lost, which is harmless only if the process fsynced each record before it acknowledged
+            // it.
             None => (!is_synced).then(|| "the machine has restarted".to_owned()),
         };
         match &loss_risk {
@@ -195,6 +202,7 @@ impl LogDirectory {
 
     /// Carries over the [`Run::covered`] brokers of a process that shut down cleanly.
     pub(super) fn check_stopped_run(&self, file: RunFile, loaded: &LoadedLogs) {
+        // The file counts only if it is from the process that wrote the clean-shutdown marker.
         if loaded.clean_broker_epoch == Some(file.header.broker_epoch) {
             self.inherit(Run::stopped(file.header.broker_epoch, file.header.covered), loaded);
         }

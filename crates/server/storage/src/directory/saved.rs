@@ -1,4 +1,7 @@
 //! A completed copy of truncated records. `vltava log resend` reads it from disk or through the broker that has it.
+//!
+//! When a broker truncates records that may have been acknowledged, it keeps their segments in a directory beside the
+//! log. That directory is the *copy*.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,11 +58,13 @@ impl SavedCopy {
     /// A read stops after the batch that brings it to this size.
     pub const READ_BYTES: usize = 1 << 20;
 
-    /// Opens a copy. Returns `None` for any other kind of directory, and for a copy of a log that was fetched again.
+    /// Opens a copy. Returns `None` for any other kind of directory, and for a log that its replica has discarded in
+    /// order to fetch it again.
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
         let has = |name: &str| files.iter().any(|file| file.name == name);
-        // A marker file names the reason for the copy, and its content is the broker's note.
+        // A marker file names the reason for the copy. Its content is the broker's note, which describes the
+        // truncation.
         let truncation = Truncation::ALL
             .into_iter()
             .find(|truncation| *truncation != Truncation::Refetched && has(truncation.marker_name()));
@@ -69,13 +74,14 @@ impl SavedCopy {
         let partition =
             partition.ok_or_else(|| io::Error::other("the directory must keep its name, TOPIC-PARTITION.ID-stray"))?;
 
-        // The names are sorted and have the same length, so they are in offset order.
+        // `list` sorts by name, and segment names have the same length, so the segments are in offset order.
         let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|(_, kind)| kind == names::LOG);
         let segments: Vec<PathBuf> =
             files.iter().filter(|file| is_segment(&file.name)).map(|file| path.join(&file.name)).collect();
 
         let text = |name: &str| disk.read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let mut note = text(truncation.marker_name())?;
+        // The topic id is optional, so a `partition.metadata` that cannot be decoded is ignored.
         if has(names::PARTITION_METADATA)
             && let Ok(id) = partition_metadata::decode(text(names::PARTITION_METADATA)?.as_bytes())
             && id != Uuid::ZERO
@@ -86,7 +92,8 @@ impl SavedCopy {
         Ok(Some(SavedCopy {
             path: path.to_owned(),
             partition,
-            // Startup makes these two kinds, before it knows what the other replicas have.
+            // Startup makes both kinds. `Unconfirmed` records followed a corrupt batch. `Unapplied` ones were in the
+            // log directory's write-ahead journal, but did not continue their segment.
             is_unconfirmed: matches!(truncation, Truncation::Unconfirmed | Truncation::Unapplied),
             is_split: has(SavedCopy::SPLIT),
             note,

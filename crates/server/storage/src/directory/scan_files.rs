@@ -1,4 +1,5 @@
-//! The state that the background scan keeps across restarts, in the format of the offset checkpoint files.
+//! The state that the background scan for corrupt segments keeps across restarts, in the format of the offset
+//! checkpoint files.
 
 use std::collections::BTreeMap;
 
@@ -42,9 +43,11 @@ impl LogDirectory {
         if self.read_scan_file(file) == *entries {
             return Ok(());
         }
+        // This fails if the log directory is offline.
         self.health.check()?;
         let content = offset_checkpoint::encode(entries.iter().map(|(partition, offset)| (partition, *offset)));
         let path = self.path.join(file.name());
+        // `failed` converts the error, and takes the directory offline unless the disk is merely full.
         self.disk.write_durably(&path, &content).map_err(|error| self.failed("write", &path, error))
     }
 }

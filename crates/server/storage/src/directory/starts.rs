@@ -12,17 +12,19 @@ use crate::log::Log;
 use crate::names;
 
 impl LogDirectory {
-    /// Makes the log start offsets of these logs durable, and leaves the lines of all others as they are.
+    /// Makes the log start offsets of these logs durable, with their deletions (see `store_deletions`). The checkpoint
+    /// file has a line for each partition, and those of all other logs stay as they are.
     pub fn store_log_starts(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         // `has` is false for a log that was deleted or moved to another directory since the caller listed it.
         self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
+        // `edit` passes the entries of the checkpoint file, and writes the file if the closure returns true.
         self.edit(names::LOG_STARTS, |offsets| {
             let mut kept = self.kept.lock();
             let mut has_changed = false;
             for log in logs.iter().filter(|log| self.has(log)) {
                 let start = log.log_start_offset();
-                // `kept` preserves the entry if a later checkpoint does not list this log. In the file, a missing line
-                // means offset 0.
+                // A later checkpoint rewrites the file from a list of logs that may lack this one. `kept` has the
+                // entries that it preserves all the same. In the file, a missing line means offset 0.
                 kept.entry(names::LOG_STARTS).or_default().insert(log.partition().clone(), start);
                 has_changed |= offsets.insert(log.partition().clone(), start).unwrap_or(0) != start;
             }
@@ -62,6 +64,7 @@ impl LogDirectory {
     }
 
     fn edit_deletions(&self, change: impl FnOnce(&mut Deletions)) -> Result<(), StorageError> {
+        // This fails if the log directory is offline.
         self.health.check()?;
         // The lock of the checkpoint files keeps concurrent edits from overwriting each other.
         let _written = self.written.lock();

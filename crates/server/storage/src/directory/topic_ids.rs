@@ -12,8 +12,9 @@ use crate::format::logs_checkpoint::ClosedLog;
 use crate::format::losses::CommittedEpochs;
 use crate::log::Log;
 
-/// For each log without a topic id, the id that the last process recorded for its name, if any.
-/// `closed` is the summary of a clean shutdown, which takes precedence. `epochs` is the epoch checkpoint.
+/// For each log without a topic id (the zero id), the id that the last process recorded for its topic name and
+/// partition, if any. `closed` has the summaries that a clean shutdown wrote, sorted by partition, and takes
+/// precedence. `epochs` has each log's topic id and leader epoch at the last checkpoint of the high watermarks.
 pub(super) fn recorded_topic_ids(
     logs: &[Arc<Log>],
     closed: &[ClosedLog],
@@ -36,10 +37,10 @@ impl LogDirectory {
     /// Gives a loaded log without a topic id one, durably. Call it before the log is used.
     pub fn restore_topic_id(&self, log: &Arc<Log>, topic_id: Uuid) -> Result<(), StorageError> {
         log.restore_topic_id(topic_id)?;
-        // The stored deletion names the topic by its id, so it did not match before.
+        // A leader's deletion of records is stored with the topic id, so it did not match this log before.
         self.load_deletions(std::slice::from_ref(log));
-        // A `partition.metadata` that is newer than `vltava-run` would look like a restored copy at the next start.
-        // Appending the log's line makes `vltava-run` the newer file again.
+        // `vltava-run` is the file in which this process records its logs. A `partition.metadata` that is newer would
+        // look like a restored copy at the next start. Appending the log's line makes `vltava-run` newer again.
         self.health.run.append(|| log.end_line());
         Ok(())
     }

@@ -15,6 +15,7 @@ pub(crate) fn encode(entries: impl ExactSizeIterator<Item = (LeaderEpoch, Offset
     text.into_bytes()
 }
 
+/// Parses the file. `checkpoint_lines` checks the version and the count, and finds no entries in an empty file.
 pub(crate) fn decode(content: &[u8]) -> Result<Vec<(LeaderEpoch, Offset)>, String> {
     super::checkpoint_lines(content, VERSION)?
         .into_iter()

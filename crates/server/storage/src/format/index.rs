@@ -93,6 +93,7 @@ pub(crate) fn encode<E: IndexEntry>(entries: &[E]) -> Vec<u8> {
 
 /// Decodes entries up to the first one that is out of order. The rest is invalid: preallocated zeros, or pages that did
 /// not reach the disk.
+/// The first entry has no predecessor, so it is always kept, even if it is all zeros.
 pub(crate) fn decode<E: IndexEntry>(content: &[u8]) -> Vec<E> {
     let mut entries: Vec<E> = Vec::with_capacity(content.len() / E::LENGTH);
     for bytes in content.chunks_exact(E::LENGTH) {

@@ -1,5 +1,8 @@
 //! The journal's files and markers. Format version 2; integers are big-endian.
 //!
+//! The journal is a log directory's write-ahead log. It has copies of the batches that were appended to segments, and
+//! startup writes them back after a power failure. A *token* is a number that stands for one segment in the entries.
+//!
 //! ```text
 //!  file    frames, each at a multiple of 512 bytes, then whatever an earlier pass has left
 //!  frame   version u8 · pass u64 · length u32 · CRC-32C u32 of the entries and the fields before · entries
@@ -142,6 +145,7 @@ impl<'a> Fields<'a> {
     /// Parses the next entry, with the token that names its segment. `None` at the end of the frame, or if the entry is
     /// invalid.
     fn entry(&mut self, version: u8) -> Option<(u64, Entry<'a>)> {
+        // An entry of version 1 has no kind byte, and always has batches.
         let [kind] = if version == FIRST_VERSION { [BATCHES] } else { self.take()? };
         let token = u64::from_be_bytes(self.take()?);
         let entry = match kind {
@@ -346,7 +350,7 @@ impl Frames {
         Ok(if has_corrupt_pass { later } else { first.pass })
     }
 
-    /// The pass of the first valid frame after the first sector.
+    /// The pass of the first valid frame after the first sector, or `FREE_PASS` if none is found.
     fn pass_of_later_frame(&self) -> io::Result<u64> {
         let mut position = 0;
         for _ in 0..MAX_CANDIDATES {

@@ -9,7 +9,7 @@
 //!
 //! The file is valid only with the clean-shutdown marker of the same shutdown. A line is valid only while its
 //! fingerprint matches the partition's files. Version 0 has no fingerprints: its lines are used only to detect lost
-//! records.
+//! records. A fingerprint covers the name, length, inode number and modification time of every file.
 
 use std::fmt::Write;
 
@@ -88,6 +88,7 @@ pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<ClosedLog>
     (logs.len() == count && matches_version).then_some(logs)
 }
 
+/// Parses a partition's line, in the format that the module shows. `None` if it is malformed or inconsistent.
 fn decode_line(line: &str) -> Option<ClosedLog> {
     let mut words = line.split(' ');
     let partition = TopicPartition::new(words.next()?, words.next()?.parse().ok()?);
@@ -101,6 +102,7 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
     let first_open_transaction = Some(number()?).filter(|&offset| offset >= 0);
     let latest_epoch = Some(number()? as LeaderEpoch).filter(|&epoch| epoch >= 0);
 
+    // The field is empty if the log has no segments.
     let segments = words
         .next()?
         .split(',')
@@ -113,6 +115,7 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
 
     let summary =
         Summary { topic_id, log_start, log_end, recovery_point, first_open_transaction, latest_epoch, segments };
+    // A line of version 0 ends before the fingerprint.
     let fingerprint = words.next().map(|word| u64::from_str_radix(word, 16)).transpose().ok()?;
     is_consistent(&summary).then_some(ClosedLog { partition, summary, fingerprint })
 }

@@ -70,6 +70,7 @@ pub(crate) fn encode_losses(losses: &[Loss]) -> Vec<u8> {
     }))
 }
 
+/// Parses `vltava-lost-offsets`. Fails for a wrong version or line count, and for the first invalid line.
 pub(crate) fn decode_losses(content: &[u8]) -> Result<Vec<Loss>, String> {
     decode(content, |partition, topic_id, words| {
         let first = words.next()?.parse().ok()?;
@@ -81,6 +82,7 @@ pub(crate) fn decode_losses(content: &[u8]) -> Result<Vec<Loss>, String> {
             ("lost", time_ms) => LossState::Lost(time_ms.parse().ok()?),
             _ => return None,
         };
+        // The range of lost offsets must not be empty or start below 0.
         (0..end).contains(&first).then_some(Loss { partition, topic_id, first, end, state })
     })
 }

@@ -21,6 +21,7 @@ pub(crate) fn encode<'a>(entries: impl ExactSizeIterator<Item = (&'a TopicPartit
 
 pub(crate) fn decode(content: &[u8]) -> Result<Offsets, String> {
     let mut offsets = Offsets::new();
+    // `checkpoint_lines` checks the version and the number of entries, and returns the lines after them.
     for line in super::checkpoint_lines(content, VERSION)? {
         let entry = (|| {
             let mut words = line.split_whitespace();

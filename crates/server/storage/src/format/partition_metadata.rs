@@ -7,6 +7,7 @@ pub(crate) fn encode(topic_id: Uuid) -> Vec<u8> {
     format!("version: 0\ntopic_id: {topic_id}").into_bytes()
 }
 
+/// Returns the topic id. Lines with other keys are ignored. The error is a reason, without the file's name.
 pub(crate) fn decode(content: &[u8]) -> Result<Uuid, String> {
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
     let field = |name: &str| {

@@ -17,16 +17,18 @@ pub(crate) struct SnapshotEntry {
     pub epoch: i16,
     pub last_sequence: i32,
     pub last_offset: i64,
+    /// The last offset of that batch minus its first.
     pub offset_delta: i32,
     pub timestamp: i64,
     pub coordinator_epoch: i32,
+    /// Negative if the producer has no open transaction.
     pub transaction_first_offset: i64,
 }
 
 pub(crate) fn encode(entries: impl ExactSizeIterator<Item = SnapshotEntry>) -> Vec<u8> {
     let mut output = Vec::with_capacity(PREFIX_LENGTH + 4 + entries.len() * ENTRY_LENGTH);
     output.extend_from_slice(&VERSION.to_be_bytes());
-    // The CRC is filled in at the end.
+    // The CRC-32C, which the library calls `crc32_iscsi`, is filled in at the end.
     output.extend_from_slice(&[0; 4]);
     output.extend_from_slice(&(entries.len() as i32).to_be_bytes());
 

@@ -23,6 +23,7 @@ pub(crate) fn encode(meta: &MetaProperties) -> Vec<u8> {
     format!("#\n{}", Properties::write(&pairs)).into_bytes()
 }
 
+/// Parses the file. Only version 1, that of KRaft, is accepted. The error is a clause for the caller's message.
 pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
     // The last value of a duplicate key counts, and the warnings about duplicates are ignored.
     let (pairs, _) = Properties::parse("the file", content).map_err(|error| error.to_string())?.effective();
@@ -35,6 +36,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
     let node_id = field("node.id").ok_or("it has no node.id")?.trim();
     let directory_id = field("directory.id").map(|id| id.trim().parse::<Uuid>());
     let directory_id = directory_id.transpose().map_err(|error| error.to_string())?;
+    // The ids below 100 have special meanings in the metadata, such as that a replica's directory is lost.
     if directory_id.is_some_and(Uuid::is_reserved) {
         return Err("its directory.id is reserved".to_owned());
     }

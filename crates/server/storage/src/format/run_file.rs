@@ -39,6 +39,7 @@ pub(crate) struct Header {
     pub boot_id: Option<String>,
     /// Every acknowledged record was fsynced.
     pub is_synced: bool,
+    /// The ctime of `meta.properties`.
     pub meta_changed_ns: i64,
     /// Fenced brokers, with their epochs, that hold no committed record above this directory's recovery points.
     pub covered: Vec<(NodeId, i64)>,
@@ -48,6 +49,7 @@ pub(crate) struct Header {
 #[derive(Debug, Default)]
 pub(crate) struct Logs {
     pub ends: Offsets,
+    /// The base offset and the size in bytes of each known segment.
     pub segments: BTreeMap<TopicPartition, Vec<(Offset, u64)>>,
     /// The highest base offset that a log's first segment can have. It is 0 for a log without a line.
     pub max_first_segments: Offsets,
@@ -130,7 +132,8 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     if let Some(end) = third.and_then(|word| word.strip_prefix(MORE)) {
         let more: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
         logs.ends.insert(partition.clone(), end.parse().ok()?);
-        // After a torn line, the list stays as it was: incomplete, but correct.
+        // If an earlier line was torn, the segment that this one continues from may not be listed. The list then stays
+        // as it was: incomplete, but correct.
         let segments = logs.segments.get_mut(&partition)?;
         let first = more.first()?.0;
         // The line repeats a listed segment, whose length may have grown, and replaces the list from there on.
@@ -141,8 +144,8 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
 
     let end: Option<Offset> = third.map(str::parse).transpose().ok()?;
     let segments: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
-    // Without segments, the first one cannot start after the end offset. Without that too, any base offset is possible
-    // until a `first=` line follows.
+    // The first listed segment is the log's first. A line without segments still limits its base offset to the end
+    // offset. A line without any offsets precedes a removal, and allows any base offset until a `first=` line follows.
     let first = segments.first().map(|(base, _)| *base).or(end);
     logs.max_first_segments.insert(partition.clone(), first.unwrap_or(Offset::MAX));
     logs.ends.extend(end.map(|end| (partition.clone(), end)));

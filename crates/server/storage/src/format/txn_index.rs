@@ -39,9 +39,8 @@ pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTran
     error.map_or(Ok(entries), Err)
 }
 
-/// Like [`decode`], for a remote segment. The entries of a `GapFiller` can share their last offset.
-/// That is a segment which stands in for lost ones. Each entry is therefore decoded alone, and only must not end before
-/// the previous one.
+/// Like [`decode`], for a remote segment. The entries of a `GapFiller`, a segment that stands in for lost ones, can
+/// share their last offset. So each entry is decoded alone, and is valid unless it ends before the previous one.
 pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
     let mut entries = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {
@@ -52,6 +51,8 @@ pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<
 }
 
 /// Returns the entries before the first invalid one, and the reason why that one is invalid.
+/// An incomplete last entry is ignored. `base_offset` is that of the segment, which has each entry's marker, although
+/// the transaction may have begun in an earlier one.
 pub(crate) fn decode_valid_prefix(content: &[u8], base_offset: i64) -> (Vec<AbortedTransaction>, Option<String>) {
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {

@@ -50,6 +50,7 @@ impl BatchFile {
     pub fn open(disk: &Disk, path: &Path) -> io::Result<BatchFile> {
         let file = disk.open(path, Open::Read)?;
         let length = file.len()?;
+        // The length of a padded file is always a multiple of `UNIT`.
         let may_be_padded = length.is_multiple_of(padding::UNIT) && is_last_segment(disk, path);
         Ok(BatchFile { file, length, position: 0, may_be_padded })
     }
@@ -83,7 +84,8 @@ impl BatchFile {
         let left = self.length - position;
         let mut head = [0; HEADER_LENGTH];
         let read = self.read(position, &mut head)?;
-        // Padding is zeros after the last batch, so the file's batches end here.
+        // A broker may preallocate zeros (padding) after the last batch of a segment. They end the file's batches, and
+        // are no corruption.
         if self.may_be_padded && head == [0; HEADER_LENGTH] && self.is_padding(position)? {
             return Ok(None);
         }
@@ -107,6 +109,7 @@ impl BatchFile {
         if !whole {
             return Ok(Some(corrupt("the file was truncated while it was being read".to_owned())));
         }
+        // `parse_stored` also accepts the record formats 0 and 1.
         match BatchView::parse_stored(&bytes) {
             Ok(_) => Ok(Some(Found::Batch { position, bytes: bytes.into() })),
             Err(error) => Ok(Some(corrupt(format!("{size} bytes are not a valid batch: {error}")))),
@@ -115,6 +118,8 @@ impl BatchFile {
 
     /// Returns true if the zeros that were read here are padding. A running node may have overwritten them since.
     fn is_padding(&self, position: u64) -> io::Result<bool> {
+        // `begins_at` checks that the whole rest of the file is zeros. `may_begin_at` checks only the position and the
+        // length.
         if padding::begins_at(&self.file, position, self.length)? {
             return Ok(true);
         }
@@ -205,6 +210,7 @@ impl BatchFile {
     }
 }
 
+/// Whether no segment in the file's directory has a later name. It is false if the directory cannot be listed.
 fn is_last_segment(disk: &Disk, path: &Path) -> bool {
     let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let Ok(siblings) = disk.list(directory) else { return false };

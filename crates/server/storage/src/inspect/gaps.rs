@@ -43,12 +43,13 @@ impl LogOutline {
     pub fn read(disk: &Disk, directory: &Path) -> io::Result<LogOutline> {
         let name = directory.file_name().and_then(|name| name.to_str());
         let partition = name.and_then(names::parse_partition);
+        // This reads the partition's offset from a checkpoint file of the log directory. A missing one counts as 0.
         let checkpoint =
             |file: &str| read_checkpoint(disk, directory, file, partition.as_ref()).map(|offset| offset.unwrap_or(0));
 
         // A running broker only adds to the log, so the high watermark is read before the names.
-        // Committed records may be only in the journal, so the segments of a log that uses it need not reach the high
-        // watermark.
+        // The journal is the log directory's write-ahead file. Committed records may be only there, so the segments of
+        // a log that uses it need not reach the high watermark.
         let committed_end = if relies_on_journal(disk, directory) { 0 } else { checkpoint(names::HIGH_WATERMARKS)? };
         let entries = disk.list(directory)?;
         let mut base_offsets: Vec<Offset> = entries.iter().filter_map(|entry| segment_base(&entry.name)).collect();
@@ -67,12 +68,15 @@ impl LogOutline {
             limits = limits.after_compaction();
         }
 
-        // Recovery completes an interrupted compaction, whose result may be the first segment.
+        // If the first segment begins after the log start offset, earlier ones may have been removed. That is not
+        // checked for a log without records, or while a `.swap` file exists: recovery completes that interrupted
+        // compaction, whose result may be the first segment.
         let is_swapping = entries.iter().any(|entry| entry.name.ends_with(names::SWAP));
         let has_records = entries.iter().any(|entry| segment_base(&entry.name).is_some() && entry.length > 0);
         let first = base_offsets.first().copied().filter(|first| *first > log_start && has_records && !is_swapping);
         let mut missing_start = None;
         if let Some((first, partition)) = first.zip(partition) {
+            // Segments are missing only if the broker has recorded that the first one begins at a lower offset.
             let recorded = max_first_segment(disk, directory, &partition)?;
             missing_start = recorded.map(|start| start..first).filter(|offsets| !offsets.is_empty());
         }
@@ -91,6 +95,8 @@ impl LogOutline {
 
         let mut gaps = Vec::new();
         let mut add = |position: u64, offsets: Range<Offset>, limits: GapLimits| {
+            // A gap is explained if it ends at or before the log start, or within the offsets that the limits allow to
+            // be missing.
             let verdict = limits.judge(offsets.end, self.log_start);
             if !offsets.is_empty() && verdict != GapVerdict::Explained {
                 gaps.push(Gap { position, offsets: offsets.start.max(self.log_start)..offsets.end, verdict });
@@ -105,6 +111,7 @@ impl LogOutline {
             add(*position, offsets.clone(), self.limits);
         }
 
+        // `report.offsets` has the first and the last offset of the segment's batches.
         let end = report.offsets.map_or(base_offset, |(_, last)| last + 1);
         match self.base_offsets.get(self.base_offsets.partition_point(|other| *other <= base_offset)) {
             Some(&next_base) => add(report.end_position, end..next_base, self.limits),

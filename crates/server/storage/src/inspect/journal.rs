@@ -1,4 +1,7 @@
 //! Checks whether the journal of a log directory is corrupt, and whether it holds records that the segments lack.
+//!
+//! The journal has copies of the newest batches of many logs, so that one fsync makes them all durable. It consists of
+//! checksummed *frames*. After a power failure, the start *replays* it: it writes the batches back into the segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -47,6 +50,8 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
     let present =
         |names: [&str; 2]| names.map(|name| directory.join(name)).into_iter().filter(|path| disk.exists(path));
     let mut reports: Vec<_> = present(names::JOURNALS).map(|path| verify(disk, directory, path)).collect();
+    // The start has already replayed such a file. It is reported until the operator removes it, even if it cannot be
+    // read.
     for path in present(names::CORRUPT_JOURNALS) {
         let position = read(disk, directory, &path).ok().and_then(|contents| contents.hole).unwrap_or(0);
         let reason = "the journal was corrupt or missing at a start, so the logs may lack acknowledged records; check \
@@ -60,6 +65,8 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
     reports
 }
 
+/// Checks the journal file at `path` against the segments of the log directory. A problem that has no position in the
+/// file is reported at 0.
 fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
     let mut report = JournalReport { path, segments: 0, corruptions: Vec::new() };
     // A running node changes the files during a read, so report only problems that two reads both find.
@@ -72,6 +79,7 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
         }
     };
     report.segments = second.segments.len();
+    // An invalid frame at the end may be an interrupted write, so `hole` is set only if valid frames follow it.
     if let Some(position) = second.hole.filter(|_| first.hole == second.hole) {
         let reason = "a corrupt frame precedes intact ones, so the logs may lack acknowledged records; check the disk";
         report.corruptions.push(Corruption { position, reason: reason.into() });
@@ -90,7 +98,8 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
 
 /// Compares one journal file with the segments of `directory`.
 fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
-    // A target is a segment that has batches to replay. The entries name it by a token.
+    // A target is a segment that has batches to replay. The entries name it by a token. It has no path if the segment
+    // is gone, or belongs to another topic of the same name.
     let targets = Contents::read(disk, directory).map_err(io::Error::other)?.targets;
     let by_token: BTreeMap<u64, PathBuf> =
         targets.into_iter().filter_map(|target| Some((target.token, target.path?))).collect();

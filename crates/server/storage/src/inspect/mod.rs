@@ -66,11 +66,13 @@ impl FileKind {
     /// Returns the kind of a file with this name, or `None` if it is not one of Kafka's files.
     pub fn of(path: &Path) -> Option<FileKind> {
         let name = path.file_name()?.to_str()?;
-        // A file that awaits removal or a swap keeps its kind.
+        // A file keeps its kind while it awaits removal (`.deleted`), or while compaction writes it (`.cleaned`) or
+        // swaps it in (`.swap`).
         let name = [names::DELETED, names::SWAP, names::CLEANED]
             .iter()
             .find_map(|suffix| name.strip_suffix(suffix))
             .unwrap_or(name);
+        // These files have fixed names, which the variants of `FileKind` list.
         match name {
             names::EPOCHS => return Some(FileKind::LeaderEpochs),
             names::PARTITION_METADATA => return Some(FileKind::PartitionMetadata),

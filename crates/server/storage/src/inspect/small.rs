@@ -67,11 +67,13 @@ pub struct ProducerEntry {
     pub transaction_first_offset: i64,
 }
 
-/// Reads a file. Returns the content that can be decoded, and the corruption found.
+/// Reads a file in the format `kind`. Returns the content that can be decoded, and the corruption found, each with its
+/// byte position. Only an I/O error fails.
 pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Corruption>)> {
     let content = disk.read(path)?;
     // Index entries are relative to the base offset in the file's name. The other kinds do not use it.
     let base = base_offset(path).unwrap_or(0);
+    // The decoders of whole files report no position.
     let file_error = |reason: String| vec![Corruption { position: 0, reason }];
     Ok(match kind {
         FileKind::OffsetIndex => {
@@ -89,6 +91,7 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
             Err(reason) => (SmallFile::TxnIndex(Vec::new()), file_error(reason)),
         },
         FileKind::ProducerSnapshot => {
+            // A corrupt snapshot still gives the entries that can be decoded.
             let (entries, error) = producer_snapshot::decode_lenient(&content);
             let entries = entries.into_iter().map(ProducerEntry::from).collect();
             (SmallFile::ProducerSnapshot(entries), error.map(file_error).unwrap_or_default())
@@ -99,6 +102,7 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
         },
         FileKind::PartitionMetadata => match partition_metadata::decode(&content) {
             Ok(id) => (SmallFile::PartitionMetadata(id), Vec::new()),
+            // There is no id to return, so the caller gets the file's text.
             Err(reason) => (SmallFile::Text(lines(&content)), file_error(reason)),
         },
         FileKind::OffsetCheckpoint => match offset_checkpoint::decode(&content) {
@@ -110,6 +114,8 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
             }
             Err(reason) => (SmallFile::OffsetCheckpoint(Vec::new()), file_error(reason)),
         },
+        // A segment (`Log`) and a metadata snapshot (`Checkpoint`) consist of record batches, which this function does
+        // not decode. It treats them as text, like the other two kinds.
         FileKind::MetaProperties | FileKind::Json | FileKind::Log | FileKind::Checkpoint => {
             let corruption = match std::str::from_utf8(&content) {
                 Ok(_) => Vec::new(),

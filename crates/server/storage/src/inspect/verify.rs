@@ -38,12 +38,14 @@ struct IndexedBatch {
     max_timestamp: i64,
 }
 
-/// Verifies a segment and its indexes. `progress` receives the bytes read so far and the segment's length.
+/// Verifies the segment file `log` and its indexes. Corruption goes into the report, and the scan continues after it.
+/// `progress` receives the bytes read so far and the segment's length.
 pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64)) -> io::Result<SegmentReport> {
     let mut report = SegmentReport::default();
     let mut by_last_offset: BTreeMap<i64, IndexedBatch> = BTreeMap::new();
     let mut file = BatchFile::open(disk, log)?;
     let length = file.len();
+    // The base offset comes from the file's name. A file with another name may start at any offset.
     let mut next_offset = base_offset(log).unwrap_or(0);
     // The scan derives the aborted transactions from the batches, for the comparison with `.txnindex` at the end.
     let mut transactions = AbortReplay::default();
@@ -67,9 +69,10 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         }
 
         let is_legacy = batch.is_legacy();
-        // The header of a compressed message of format 0 or 1 has neither the first offset nor the count.
-        // So it is converted to format 2 for the checks below.
+        // The header of a compressed message of format 0 or 1 has neither the first offset nor the count. So it is
+        // converted to format 2 for the checks below. If that fails, they use the header as it is.
         let upgraded = batch.upgraded(DecompressionLimit::for_stored(bytes.len())).ok().flatten();
+        // The time index is compared with the timestamp of the stored header, so that is read before the replacement.
         let max_timestamp = batch.max_timestamp();
         let batch = upgraded.as_deref().and_then(|upgraded| BatchView::parse(upgraded).ok()).unwrap_or(batch);
         if batch.base_offset() < next_offset {
@@ -80,6 +83,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             report_error(error.to_string());
         }
 
+        // A gap is only listed, because compaction leaves gaps too. None is listed before a message of format 0 or 1.
         if batch.base_offset() > next_offset && !is_legacy {
             report.gaps.push((position, next_offset..batch.base_offset()));
         }
@@ -92,6 +96,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         by_last_offset.insert(batch.last_offset(), IndexedBatch { position, max_timestamp });
     }
 
+    // Only the indexes that exist are checked here.
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TxnIndex] {
         let extension = match kind {
             FileKind::OffsetIndex => "index",
@@ -104,13 +109,15 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         }
     }
 
+    // A missing transaction index means that no transaction was aborted in the segment.
     let path = log.with_extension(names::TXN_INDEX);
     let content = if disk.exists(&path) { disk.read(&path)? } else { Vec::new() };
+    // `verify_index` has already reported an index that cannot be decoded.
     if let Ok(mut entries) = txn_index::decode(&content, base_offset(log).unwrap_or(0)) {
         // A running broker may have appended more.
         entries.retain(|entry| entry.last_offset < next_offset);
-        // Skipped batches would make the derived transactions wrong, so the index is compared only if nothing else is
-        // corrupt.
+        // `allows` is true if the index covers exactly the aborted records. Skipped batches would make the derived
+        // transactions wrong, so the index is compared only if nothing else is corrupt.
         if report.corruptions.is_empty() && !transactions.allows(&entries) {
             let reason = "the index does not list the aborted transactions of the segment".to_owned();
             report.corruptions.push((path, Corruption { position: 0, reason }));
@@ -194,7 +201,7 @@ fn verify_index(
 pub fn trusted_end(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
     // Vltava's clean shutdown stores the end as the recovery point, which remains correct if the marker is restored
     // from a backup.
-    // A marker without Vltava's summary is Apache Kafka's, and covers the whole log.
+    // A marker without Vltava's summary, the file `names::LOGS`, is Apache Kafka's, and covers the whole log.
     if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
         return Ok(Offset::MAX);
     }

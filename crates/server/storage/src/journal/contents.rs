@@ -1,4 +1,7 @@
 //! Reads the journal of a stopped node, and finds the segments that its entries belong to. This module changes no file.
+//!
+//! The journal is a write-ahead log in two files, with which one fsync makes the batches of many logs durable. The
+//! *replay* at startup writes them back into their segments. A *frame* is a checksummed list of entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,7 +15,8 @@ use crate::format::journal::{Appended, Entry, Frames, SegmentName, parse_marker}
 use crate::format::partition_metadata;
 use crate::names::{self, DirectoryName};
 
-/// One file of a journal, as startup finds it. It holds the frames of one pass.
+/// One file of a journal, as startup finds it. It holds the frames of one *pass*, which is one use of the file from
+/// its start until it is freed.
 pub(crate) struct JournalFile {
     pub path: PathBuf,
     /// The path to which the file is renamed if it is corrupt.
@@ -52,10 +56,12 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
+    /// Reads the journal files of a log directory, and finds the segment of each token that has batches to replay.
     pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<Contents, DirectoryError> {
         let listing = list(disk, directory)?;
         let mut files = Vec::new();
         let mut segments = BTreeMap::new();
+        // Either file may be absent. Each has its own name for the case that it is set aside as corrupt.
         for (name, corrupt_path) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
             if listing.iter().any(|entry| entry.name == name) {
                 let path = directory.join(name);
@@ -63,7 +69,8 @@ impl Contents {
                 files.push(file.map_err(|error| DirectoryError::io("read", &path, error))?);
             }
         }
-        // Files are removed in this order, and a withdrawal must outlive the entries that it cancels.
+        // After the replay, the files are removed in the order of `files`. A withdrawal must outlive the entries that
+        // it cancels, or a crash between the two removals would let the next startup replay them.
         if let [first, second] = &files[..]
             && first.withdrawn.iter().any(|token| second.tokens.contains_key(token))
         {
@@ -77,7 +84,7 @@ impl Contents {
             return Ok(Contents { files, targets: Vec::new() });
         }
 
-        // Version 1 names no segments, and a name can be lost in a corrupt frame.
+        // Version 1 of the journal's format names no segments, and a name can be lost in a corrupt frame.
         if tokens.iter().any(|token| !segments.contains_key(token)) {
             // A marker, which is an empty file beside the segment, has the token in its name too.
             add_marked_segments(disk, directory, &listing, &mut segments)?;
@@ -94,7 +101,7 @@ impl Contents {
         for (token, name) in segments.into_iter().filter(|(token, _)| tokens.contains(token)) {
             let target = Target::find(disk, directory, token, name)?;
             // The entries of a log that was deleted on purpose are dropped. Any other missing segment stays a target,
-            // so that its batches are kept in a copy.
+            // so that the replay saves its batches elsewhere instead of losing them.
             if target.path.is_some() || !was_deleted(&deleted, &target.name.partition, Some(target.name.topic_id)) {
                 targets.push(target);
             }
@@ -136,6 +143,7 @@ impl JournalFile {
             path: path.to_owned(),
             corrupt_path,
             has_hole,
+            // `Contents::read` sets this, once it knows the segments of both files.
             has_unapplied_batches: false,
             tokens,
             withdrawn,

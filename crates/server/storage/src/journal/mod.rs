@@ -147,7 +147,8 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
         let _ = files.write_round(&health, logs, &mut round.is_durable);
         files.publish_size(&health);
     }
-    // A file that a checkpoint has retired is often nearly empty, and the next checkpoint frees it at no cost.
+    // A file that a checkpoint has retired is often nearly empty, and the next checkpoint frees it at no cost. So a
+    // flush waits until the frames of both passes add up to half of a file's limit.
     let used = files.current.position() + files.spare.position();
     let is_flush_due = files.is_spare_in_use && used >= files.max_length / 2;
     // Only one flush is outstanding at a time. Dropping it clears the flag.
@@ -221,6 +222,7 @@ impl Journal {
         // `planted` is a deliberate bug that only tests turn on.
         let Some(file) = lost.filter(|_| !canary::planted("removed-journal-unnoticed")) else { return Ok(()) };
 
+        // This fails if the directory is offline.
         health.check()?;
         tracing::warn!(
             file = %file.display(),
@@ -358,6 +360,7 @@ impl Files {
         // The spare file is the older one, so it is removed first.
         let paths = [self.directory.join(names::JOURNAL_GUARD), self.spare.path().into(), self.current.path().into()];
         if paths.iter().any(|path| self.disk.exists(path)) {
+            // An offline directory keeps its files, and a failed removal takes the directory offline.
             health.check()?;
             let removed = remove_durably(&self.disk, &self.directory, &paths);
             removed
@@ -380,6 +383,7 @@ impl Files {
         }
 
         // The frame may exceed the file's limit: a truncation cannot wait for space, and each token is withdrawn once.
+        // `write` applies `max_length` only to its padding.
         health.with_reserve_retry(StorageError::is_full, || {
             let mut frame = Frame::with_capacity(tokens.len(), 0);
             for token in tokens.iter() {
@@ -404,8 +408,9 @@ impl Files {
         self.started = self.clock.monotonic();
     }
 
-    /// Writes the unsynced parts of `logs` in as many frames as needed, and sets `is_durable` for each log that it
-    /// covers. It stops without an error if the journal is full or cannot be opened.
+    /// Writes the unsynced parts of `logs` in as many frames as needed, and fsyncs each frame. It sets `is_durable`, by
+    /// the index in `logs`, for each log that it covers. It stops without an error if both files are full, or if file
+    /// descriptors are too scarce to open one.
     fn write_round(
         &mut self,
         health: &Arc<Health>,
@@ -417,6 +422,7 @@ impl Files {
         while !rest.is_empty() {
             let before = rest;
             let (frame, included) = self.fill_frame(logs, &mut rest);
+            // `fill_frame` has skipped all these parts, as too large or unreadable, and has advanced `rest` past them.
             if included.is_empty() {
                 continue;
             }
@@ -425,17 +431,19 @@ impl Files {
                 if self.is_spare_in_use {
                     return Ok(());
                 }
-                // The other file must name the segments again, so the frame is built once more.
+                // Each file has its own entries that map tokens to segments, so the frame is built again for the other
+                // file. It then fits, because that file is empty and `fill_frame` keeps a frame within `max_length`.
                 self.rotate();
                 rest = before;
                 continue;
             }
-            // The last file descriptors are kept for more essential files.
+            // The last file descriptors are kept for more essential files, such as the logs of coordinators.
             if !self.current.is_open() && self.disk.descriptors() >= Descriptors::Scarce {
                 return Ok(());
             }
 
-            // The segments are registered first, because a frame can be valid although its write has failed.
+            // A frame can be valid on disk although its write has failed. So its segments are registered first, which
+            // lets a later withdrawal find their tokens in either case.
             for (index, part) in &included {
                 if !self.current.has_segment_entry(part.token) {
                     self.current.add_segment(logs[*index].partition(), part);
@@ -448,8 +456,9 @@ impl Files {
             health.journal.fsyncs.fetch_add(1, Ordering::Relaxed);
 
             for (index, part) in included {
+                // The file must not be freed until this log is fsynced up to the end of the part.
                 self.current.add_dependent(&logs[*index], part);
-                // This is false if the log has left the journal meanwhile.
+                // This is false if the log has left the journal meanwhile, as at a roll. It then needs its own fsync.
                 is_durable[*index] = logs[*index].record_journaled(part);
             }
         }

@@ -33,7 +33,7 @@ const MAX_PADDED_FRAME: u64 = STEP_BYTES / 4;
 #[derive(Clone, Debug)]
 pub(super) struct Pass {
     path: PathBuf,
-    /// Created by the first round.
+    /// Created by the first write.
     file: Option<File>,
     /// [`Disk::file_identity`] of `file`.
     identity: u64,
@@ -43,7 +43,8 @@ pub(super) struct Pass {
     position: u64,
     /// The file is at most this long.
     length: u64,
-    /// By token: the log, and the offset up to which this file has its records.
+    /// By token, the number by which entries name a segment: the log, and the offset up to which this file has its
+    /// records.
     dependents: BTreeMap<u64, (Weak<Log>, Offset)>,
     /// By partition and token: the base offset of each segment for which the file may have entries to replay.
     segments: BTreeMap<(TopicPartition, u64), Offset>,
@@ -97,7 +98,7 @@ impl Pass {
     }
 
     /// Registers a segment. Call it before the write, because a frame can be valid although its write has failed.
-    /// `part` is the log's bytes that the frame has, and its token is the number by which the entries name the segment.
+    /// `part` is the log's bytes that the frame has.
     pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
         self.segments.insert((partition.clone(), part.token), part.after.location.segment);
     }
@@ -121,7 +122,9 @@ impl Pass {
         self.dependents.values().filter_map(|(log, end)| Some((log.upgrade()?, *end))).collect()
     }
 
-    /// Appends a frame durably. After a write fails on a full disk, the next frame uses the same position.
+    /// Appends a frame, a checksummed list of journal entries, and fsyncs it. After a write fails on a full disk, the
+    /// next frame uses the same position. Any other failure takes the directory offline, through `health`.
+    /// `max_length` limits only the padding: the caller decides whether the frame itself may exceed it.
     pub(super) fn write(
         &mut self,
         disk: &Disk,
@@ -129,6 +132,7 @@ impl Pass {
         frame: Frame,
         max_length: u64,
     ) -> Result<(), StorageError> {
+        // This fails if the directory is offline.
         health.check()?;
         let file = self.open(disk, health)?;
         // The first frame starts a new pass. The number 0 is reserved for a free file.
@@ -136,6 +140,7 @@ impl Pass {
             self.number = u64::from_be_bytes(runtime::random_bytes()).max(1);
         }
 
+        // `finish` fills in the header with the pass number and the checksum, and pads the frame to whole sectors.
         let bytes = frame.finish(self.number);
         let end = self.position + bytes.len() as u64;
         // Padding is written only where the file grows, and never beyond `max_length`.
@@ -160,8 +165,8 @@ impl Pass {
     pub(super) fn free(&mut self, health: &Health) -> Result<(), StorageError> {
         if let Some(file) = self.file.as_ref().filter(|_| self.length > 0) {
             health.check()?;
-            // Otherwise a torn first frame of the next pass would look like a hole in this one.
-            // So the first sector is overwritten with an empty frame that marks the file as free.
+            // The first sector is overwritten with an empty frame that marks the file as free. Otherwise a torn first
+            // frame of the next pass would look like a hole in this one.
             if self.position > 0
                 && let Err(error) = file.write_all_at(&[IoSlice::new(&free_sector())], 0)
             {

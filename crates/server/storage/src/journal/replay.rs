@@ -21,7 +21,7 @@ pub(crate) struct Replay {
     next_offset: Offset,
     /// The end of the last entry that is in the segment. The next one usually continues it.
     applied_end: Option<u64>,
-    /// For entries of version 1: a position at which a batch ends, and the offset after that batch.
+    /// For entries in version 1 of the journal's format: a position at which a batch ends, and the offset after it.
     scanned: (u64, Offset),
 }
 
@@ -35,7 +35,8 @@ impl Replay {
         self.applied_end = Some(entry.position + entry.bytes.len() as u64);
     }
 
-    /// Returns true if this entry may be written.
+    /// Returns true if this entry meets the three conditions. An entry has the bytes of whole batches, and the position
+    /// in the segment at which they belong.
     pub(crate) fn accepts(&mut self, entry: &Appended<'_>) -> io::Result<bool> {
         // `planted` is a deliberate bug that only tests turn on.
         if canary::planted("replay-trusts-entry") {
@@ -43,7 +44,7 @@ impl Replay {
         }
         let Some(offsets) = offsets_of(entry.bytes) else { return Ok(false) };
         let length = self.file.len()?;
-        // These are conditions 3 and 1. The loop below checks condition 2.
+        // These are conditions 3 and 1. The loop below checks condition 2, for the batches that start within the file.
         if offsets.end > self.next_offset || entry.position > length || !self.is_continued_by(entry, offsets.start)? {
             return Ok(false);
         }
@@ -63,10 +64,12 @@ impl Replay {
         if self.applied_end == Some(entry.position) {
             return Ok(true);
         }
+        // `previous` identifies the batch before the entry, and has its size.
         let Some(previous) = entry.previous else { return self.has_boundary(entry.position, first_offset) };
         let Some(start) = entry.position.checked_sub(previous.size.into()) else { return Ok(false) };
 
         let mut headers = Headers::new(self.file.clone(), start, entry.position);
+        // Only one header is needed, so the reader does not read ahead.
         headers.read_at_once(HEADER_LENGTH);
         Ok(matches!(headers.next()?, Step::Batch(_, header) if BatchId::of(&header) == previous))
     }

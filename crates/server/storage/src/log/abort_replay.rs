@@ -43,7 +43,7 @@ impl AbortReplay {
         AbortReplay { open: open.map(|(offset, id)| (id, offset)).collect(), ..AbortReplay::default() }
     }
 
-    /// Continues in the next segment.
+    /// Continues in the next segment. Only the open transactions carry over.
     pub(crate) fn next_segment(&mut self) {
         self.producers.clear();
         self.aborts.clear();
@@ -57,9 +57,13 @@ impl AbortReplay {
             return Ok(());
         }
 
+        // `end_marker` returns the commit or abort marker of a control batch, and its timestamp. It returns `None` for
+        // any other batch, and for one that compaction has emptied.
         if let Some((marker, _)) = end_marker(batch.header(), batch.body())? {
             let seen = ProducerHistory { last_marker: Some(offset), first_record: None };
             let before = self.producers.insert(producer_id, seen).unwrap_or_default();
+            // `None` if the producer has no open transaction that starts before this marker. An abort then has no index
+            // entry, but `allows` still needs to know it.
             let first_offset = self.open.remove(&producer_id).filter(|first| *first < offset);
             if !marker.committed {
                 // The last stable offset is the start of the oldest transaction that is still open, or else the offset

@@ -44,6 +44,8 @@ struct RejectedBatch {
 impl Log {
     /// Fails for an unknown producer if there is no memory for it, or if this batch could be appended ahead of a
     /// rejected one.
+    /// A producer that the log knows always passes. `sequence` is the batch's first sequence number, and
+    /// `open.producers` is the log's producer state.
     pub(super) fn admit_producer(
         &self,
         open: &OpenLog,
@@ -51,8 +53,10 @@ impl Log {
         producer_id: i64,
         sequence: i32,
     ) -> Result<(), StorageError> {
+        // This fails if the topic's memory for producer state has no room for one more producer.
         let memory_check = memory.check_producers();
-        // The log is at its own limit on producers, so a new one evicts idle ones, which is recorded.
+        // The log is at its own limit on producers, so a new one evicts idle ones. The node records that, in order to
+        // report the topic to the operator.
         if memory_check.is_ok() && open.producers.is_full() && !open.producers.contains(producer_id) {
             memory.record_producer_eviction(self.clock.monotonic());
         }

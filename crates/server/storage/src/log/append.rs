@@ -51,7 +51,8 @@ impl Log {
         let opened = self.opened_for(&mut writer, append.origin);
         let queued = opened.and_then(|(open, options)| self.queue_batch(open, append, options));
 
-        // Still under the lock, so that the producer's next batch cannot be appended ahead of this one.
+        // If the error is a lack of resources, the log rejects a new producer's later batches until this one arrives
+        // again. This runs under the lock, so that the producer's next batch cannot be appended ahead of this one.
         if let Err(error) = &queued {
             self.record_failed_batch(append.batch.header(), error);
         }
@@ -86,6 +87,8 @@ impl Log {
             self.record_failed_batch(append.batch.header(), &error);
             error
         };
+        // This opens the log and writes the batches that are queued already. It does not check the free space, which
+        // the loop does for each batch's origin.
         let (open, options) = match self.opened_and_written(&mut writer) {
             Ok(opened) => opened,
             Err(error) => return appends.iter().map(|append| Err(reject(append, error.clone()))).collect(),
@@ -102,14 +105,15 @@ impl Log {
     }
 
     /// Checks a batch, assigns its offsets and adds it to the write queue. A duplicate gets the offsets of its
-    /// original.
+    /// original. `open` has the active segment, the producer state and the queue, under the writer's lock.
     fn queue_batch(&self, open: &mut OpenLog, append: &Append, options: &LogOptions) -> Result<Queued, StorageError> {
         let size = append.batch.size();
         if size > options.segment_bytes as usize {
             return Err(StorageError::BatchTooLarge { size, segment_bytes: options.segment_bytes });
         }
         if let Some(info) = self.find_duplicate(open, append) {
-            // The original may itself be queued, and the duplicate then shares the outcome of that write.
+            // The original may itself be queued, and must not be acknowledged before it is written. So the duplicate
+            // shares the outcome of any pending write.
             let ticket = (!open.queue.is_empty()).then(|| open.queue.ticket());
             return Ok(Queued { info, ticket });
         }
@@ -125,16 +129,20 @@ impl Log {
             header = self.roll_for(open, append, options)?;
         }
 
-        // This follows the roll, which writes the queue. If that write failed, its new producers are unknown again.
+        // This check must follow the roll, which writes the queue. If that write failed, the producers that it would
+        // have added are unknown again.
         if header.has_producer_id() {
             self.check_producer(open, &header, append, options)?;
         }
         let body = append.batch.body();
+        // `enqueue` applies the batch to the producer state, which checks the sequence number. It reads the body at
+        // once, and keeps the clone, which shares the same bytes, until the write.
         open.enqueue(&header, body, Some(body.clone()), append.origin, options)?;
 
         let queued = Queued { info: self.append_info(&header), ticket: Some(open.queue.ticket()) };
         if open.is_queue_full() {
-            // The ticket gets the error.
+            // The queue has reached its limit on bytes or batches, so it is written at once. `Source::Queue` takes the
+            // bytes from the queued batches. An error reaches the caller through the ticket.
             let _ = self.write_group(open, Source::Queue, options);
         }
         Ok(queued)

@@ -39,7 +39,6 @@ impl Log {
     pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
         let log_start = self.log_start_offset();
         let high_watermark = self.high_watermark();
-        // The checkpoint must be a full one.
         let may_be_light = false;
         self.raise_recovery_point(may_be_light)?;
         Ok(Checkpoint { recovery_point: self.recovery_point(), log_start, high_watermark })
@@ -51,6 +50,7 @@ impl Log {
 
     /// Takes a checkpoint if the log has changed, and otherwise releases what only a busy log needs.
     pub(crate) fn raise_recovery_point(&self, may_be_light: bool) -> Result<(), StorageError> {
+        // The lock keeps a second checkpoint from starting during this one.
         let mut count = self.checkpoints.lock();
         if !self.needs_checkpoint() {
             // The tail is the cache of recently written batches.
@@ -102,6 +102,9 @@ impl Log {
     /// Fsyncs the log and its indexes, writes a producer snapshot, and raises the recovery point to that snapshot. A
     /// truncation or a move meanwhile leaves the recovery point as it is.
     fn full_checkpoint(&self) -> Result<(), StorageError> {
+        // `with_writer` runs the closure under the writer's lock, so the snapshot of the producer state is exactly that
+        // at the offset `end`. The slow fsyncs then run without the lock, and `truncations` shows later if they still
+        // count.
         let (truncations, active, end, snapshot) = self.with_writer(|open| {
             // Recovery expects a complete time index at a snapshot.
             open.active.index_largest_timestamp();
@@ -110,6 +113,7 @@ impl Log {
         })?;
 
         self.sync_up_to(end)?;
+        // This appends the active segment's new index entries, which are only in memory, to its index files.
         self.unless_truncated(truncations, || active.write_index())?;
         let state = self.state.load();
         let recovery_point = self.recovery_point();
@@ -122,6 +126,7 @@ impl Log {
             }
         }
 
+        // The leader epochs go to `leader-epoch-checkpoint`.
         let durably = true;
         self.write_epochs(durably)?;
         let is_valid = || self.truncation_count() == truncations;
@@ -132,7 +137,8 @@ impl Log {
         let stray = self.with_writer(|open| {
             if is_valid() {
                 // These two calls do I/O only if the log has just rolled or been compacted.
-                // If a segment starts at `end`, this fsyncs the previous one, whose last truncation may not be durable.
+                // If a segment starts at `end`, this fsyncs the previous one. The truncation of its padding or of a
+                // failed write may not be durable, and if those bytes came back, recovery would end the log there.
                 self.seal_before(end)?;
                 self.dir.sync_directory()?;
                 self.raise_max_recovery_point(end);
@@ -177,6 +183,7 @@ impl Log {
         let name = names::file_name(end, names::SNAPSHOT);
         // Recovery removes a file with this name.
         let temporary = format!("{name}.new{}", names::TEMPORARY);
+        // `sync_file` fsyncs the content. The directory is fsynced only after the rename.
         let durably = false;
         self.dir.write(&temporary, snapshot, durably)?;
         self.dir.sync_file(&temporary)?;
@@ -217,6 +224,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         active.write_index()?;
         active.sync_index_files()?;
+        // `sync_file` fsyncs the content, and leaves the directory entry to the next `sync_directory`.
         let durably = false;
         self.dir.write(name, snapshot, durably)?;
         self.dir.sync_file(name)

@@ -22,17 +22,18 @@ pub(crate) type Keep<'k> = &'k dyn Fn(CopySource<'_>) -> Result<(), StorageError
 pub(crate) struct CopySource<'s> {
     pub partition: &'s TopicPartition,
     pub topic_id: Uuid,
+    /// A leader epoch of the log or of these records, or `NO_EPOCH`. It is part of the copy's id.
     pub epoch: LeaderEpoch,
     pub offsets: Range<Offset>,
-    /// The log's high watermark.
-    /// -1 if it is unknown.
+    /// The log's high watermark, or -1 if it is unknown.
     pub high_watermark: Offset,
     /// Passes each slice with these records to the given callback.
     pub each_slice: &'s dyn Fn(Visit<'_>) -> Result<(), StorageError>,
 }
 
-/// The offsets and the bytes from the first intact batch at or after `position` to the last one.
-/// Returns `None` if there is no intact batch. The slice includes any corrupt bytes between the intact ones.
+/// Returns the offsets and the bytes from the first intact batch at or after the file position `position` to the last
+/// one in the segment, or `None` if there is none. A batch is intact if it parses and has a valid CRC. The slice
+/// includes any corrupt bytes between the intact batches.
 pub(super) fn intact_batches(
     dir: &PartitionDirectory,
     segment: &Arc<Segment>,
@@ -45,6 +46,7 @@ pub(super) fn intact_batches(
     // Both are pairs of an offset and a file position: the start of the first intact batch, and the end of the last.
     let mut first = None;
     let mut end = (0, 0);
+    // The position is taken before the read, so it is the start of what is found: a batch, or corrupt bytes.
     while let (position, Some(found)) = (file.position(), file.next_found().map_err(failed)?) {
         if let Found::Batch { bytes, .. } = found
             && let Ok(batch) = BatchView::parse_stored(&bytes)
@@ -53,13 +55,15 @@ pub(super) fn intact_batches(
             first.get_or_insert((batch.base_offset(), position));
             end = (batch.next_offset(), position + bytes.len() as u64);
         } else {
-            // The length of a corrupt batch may be wrong too, so search from the next byte on.
+            // The length of a corrupt batch may be wrong too. So `find_intact` tries every position from the next byte
+            // on.
             let Some(next) = file.find_intact(position + 1).map_err(failed)? else { break };
             file.seek(next);
         }
     }
 
     let Some((offset, position)) = first else { return Ok(None) };
+    // The slice only refers to the file, and has no bytes in memory.
     let slice = FileSlice { file: segment.file()?, position, length: (end.1 - position) as u32, bytes: None };
     Ok(Some((offset..end.0, slice)))
 }

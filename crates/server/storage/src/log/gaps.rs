@@ -145,7 +145,8 @@ impl Log {
         self.with_writer(|_| self.raise_gap_limits(limits))
     }
 
-    /// Raises the limits to those of any marker file that an operator has created in the directory.
+    /// Raises the limits to those of any marker file that an operator has created in the directory. An operator does
+    /// that to accept a gap that no replica can fill.
     pub fn adopt_gap_markers(&self) -> Result<(), StorageError> {
         // Load the log's own limits, which the comparison below needs.
         self.recorded_gap_limits()?;
@@ -175,6 +176,7 @@ impl Log {
     /// Like `allows_gap_before`, for a read. Also records a gap that has no known cause, for `take_passed_gap`.
     pub(super) fn passes_gap(&self, gap: Range<Offset>) -> Result<bool, StorageError> {
         let is_allowed = self.allows_gap_before(gap.end)?;
+        // Unlike the recorded limits, `gap_limits` takes compaction into account, which may explain an inherited gap.
         if is_allowed && self.gap_limits()?.judge(gap.end, self.log_start_offset()) == GapVerdict::Unconfirmed {
             self.gaps.passed.store(gap.start, Ordering::Relaxed);
         }

@@ -204,7 +204,8 @@ impl Log {
     /// Counts a write of this length, and returns true if it belongs in the tail cache: it is small, and readers are
     /// following the log end.
     fn should_cache(&self, length: u64) -> bool {
-        // A race with a reader that raises the count costs at most a read of the file.
+        // Readers at the log end raise `writes_to_cache`, and each write lowers it. A race with such a reader costs at
+        // most a read of the file.
         let Some(writes_left) = self.writes_to_cache.load(Ordering::Relaxed).checked_sub(1) else { return false };
         self.writes_to_cache.store(writes_left, Ordering::Relaxed);
         length <= MAX_CACHED_WRITE
@@ -282,6 +283,7 @@ impl Log {
             return Ok(());
         }
 
+        // The closure returns a result, which is not needed here, and whether it has changed the epochs.
         self.change_epochs(|epochs| {
             let mut has_changed = false;
             for batch in batches {
@@ -307,14 +309,18 @@ impl Log {
             active.first_timestamp = Some(first.header.max_timestamp()).filter(|&timestamp| timestamp >= 0);
         }
         active.size = end.position;
+        // The producer state records the offset up to which it has applied the log. The count lets other threads read
+        // its size without the writer's lock.
         open.producers.set_end(end_offset);
         self.producer_count.store(open.producers.len(), Ordering::Relaxed);
 
+        // The segment keeps its indexes in memory. This returns the numbers of their entries, and their memory usage.
         let positions = batches.iter().map(|batch| (batch.position, &batch.header));
         let (index_entries, index_memory) = active.segment.index_batches(positions, options.index_interval_bytes);
         active.index_entries = index_entries;
 
         let length = end.position - start.position;
+        // With 0, the tail cache records only where the write ends, and does not call `fill`.
         let cached_bytes = if self.should_cache(length) { length as usize } else { 0 };
         // `publish` changes the state that readers see, under its lock.
         let segment_count = self.publish(|state, transactions| {
@@ -332,10 +338,14 @@ impl Log {
                 track_transaction(transactions, batch, start.segment);
             }
 
+            // `active.size` is the writer's own count, and this is the size that readers see.
             active.segment.set_size(end.position);
             state.end = Mark { offset: end_offset, location: Some(end) };
+            // The log directory's journal, which makes appends durable without an fsync of each segment, uses this to
+            // identify the last batch.
             state.last_append = Some(BatchEnd { location: end, batch: BatchId::of(&last.header) });
             let fill = |ring: &mut VecDeque<u8>| source.copy(batches, ring);
+            // The high watermark tells the cache which of its older writes it may forget.
             state.tail.push(
                 (end_offset, end.position),
                 cached_bytes,
@@ -345,7 +355,7 @@ impl Log {
             );
             state.segments.len()
         });
-        // Charge the log's memory usage to the node's accounts.
+        // Add the changes in this log's memory usage and segment count to the node's totals.
         Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segment_count);
     }
 }

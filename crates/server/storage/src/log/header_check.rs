@@ -2,7 +2,10 @@
 //!
 //! The CRC covers neither the base offset, the length, the leader epoch nor the magic byte, so a client cannot check
 //! them. Each header must be consistent with the previous and the next one. Otherwise a verified read determines which
-//! batches are intact.
+//! batches are intact: it copies them and checks their CRCs.
+//!
+//! A gap is a range of offsets without a batch. A log's gap limits say where it may have one, for example after
+//! compaction. Any other gap is corruption.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -73,9 +76,9 @@ impl EpochCheck {
 }
 
 impl Log {
-    /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. Returns
-    /// `None` if the check fails, in which case the caller falls back to [`Log::verified_span`].
-    /// The returned span has a `next_offset` that the headers confirm.
+    /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. `state` is
+    /// the snapshot of the log's segments in which the span was found. Returns `None` if the check fails, in which case
+    /// the caller falls back to [`Log::verified_span`]. The returned span has a `next_offset` that the headers confirm.
     pub(super) fn checked_span(
         &self,
         state: &LogState,
@@ -85,6 +88,7 @@ impl Log {
         let segment = &state.segments[span.index];
         let size = state.size_of(span.index);
         let segment_end = state.segments.get(span.index + 1).map_or(state.end.offset, |next| next.base_offset);
+        // Unlike `file`, this fails instead of opening another file when nearly all file descriptors are in use.
         let file = segment.file_to_send()?;
         let span_end = span.position + u64::from(span.length);
         let mut headers = Headers::new(file.clone(), span.position, size);
@@ -93,11 +97,13 @@ impl Log {
 
         let mut epochs = EpochCheck::default();
         let mut expected_offset = offsets.start;
-        // The state of the file before the check. It is set only for a large span, whose result is cached.
+        // The version identifies the file's content before the check, so that a later write invalidates a cached
+        // result. It is set only for a large span.
         let mut file_version = None;
         loop {
             let (position, header) = match headers.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, header) => (position, Some(header)),
+                // `End` is the end of the segment, and `Broken` is a header that cannot be parsed.
                 Step::End => (size, None),
                 Step::Broken(..) => return Ok(None),
             };
@@ -107,7 +113,7 @@ impl Log {
             let is_first = position == span.position;
             let continues = match base.cmp(&expected_offset) {
                 Ordering::Equal => true,
-                // A read can start inside a batch.
+                // Only the first batch may start before the expected offset, because a read can start inside a batch.
                 Ordering::Less => is_first && state.is_in_order_up_to(span, expected_offset)?,
                 // A compressed message of format 0 or 1 stores only its last offset, so a verified read must judge it.
                 Ordering::Greater if header.is_some_and(|header| header.is_legacy()) => false,
@@ -124,7 +130,8 @@ impl Log {
 
             // The header after the span confirms the offsets and the length of its last batch.
             if position >= span_end {
-                // The base offset of the next batch is not confirmed yet, so the next read must not skip to it.
+                // The base offset of the next batch is not confirmed yet, so the next read must not skip to it. At the
+                // end of the segment, it may skip to the next segment, as far as `offsets` reaches.
                 let next_offset = if header.is_some() { expected_offset } else { base.min(offsets.end) };
                 let is_valid = position == span_end && expected_offset <= offsets.end;
                 // Cache the checked range for other consumers that read the same backlog.
@@ -134,7 +141,8 @@ impl Log {
                 return Ok(is_valid.then_some(Span { next_offset, ..span }));
             }
 
-            // One flipped bit in the magic byte makes a batch look like a message of format 0.
+            // One flipped bit in the magic byte makes a batch look like a message of format 0, so a verified read must
+            // judge any such message. A batch must also reach beyond the expected offset.
             let Some(header) = header.filter(|header| !header.is_legacy() && header.next_offset() > expected_offset)
             else {
                 return Ok(None);
@@ -144,6 +152,7 @@ impl Log {
             // A large span with many batches is costly to check. Reuse a recent check of the unchanged file, or else
             // bring the span into the page cache with one read.
             if is_first && span.length as usize > MAX_READ_BYTES.max(header.size() * FEW_BATCHES) {
+                // This is `None` if a later write could go unnoticed: the modification time is recent or unknown.
                 file_version = FileVersion::of(&file, &self.clock);
                 if file_version.is_some_and(|file_version| segment.checked.covers(file_version, &(position..span_end)))
                 {

@@ -9,9 +9,10 @@ use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step};
 
 impl Log {
-    /// Returns the holes in offset order. `missing` is the base offset of a segment that is known to lack records; the
-    /// gap there counts even if compaction could explain it. Fails if a segment ends inside a batch.
-    /// A hole is a range of offsets between a segment's last batch and the next segment that has no known cause.
+    /// Returns the holes in offset order. A hole is a range of offsets between a segment's last batch and the next
+    /// segment that has no known cause. `missing` is an offset in a segment that is known to lack records, so the gap
+    /// after that segment counts even if compaction could explain it. Fails if a segment that is read ends inside a
+    /// batch.
     pub fn holes(&self, missing: Offset) -> Result<Vec<Range<Offset>>, StorageError> {
         // The gap limits are the offsets below which compaction or another known cause may have left gaps.
         let limits = self.gap_limits()?;
@@ -19,12 +20,14 @@ impl Log {
         let mut holes = Vec::new();
         for (index, pair) in state.segments.windows(2).enumerate() {
             let offsets = pair[0].base_offset..pair[1].base_offset;
-            // Segments whose gap would be explained anyway need not be read.
+            // A gap that ends at or below the limit for known causes, or the log start, is explained. So its segment
+            // need not be read.
             if limits.judge(offsets.end, state.log_start) != GapVerdict::Explained || offsets.contains(&missing) {
                 let end = end_of(&pair[0], state.size_of(index), offsets.end)?;
                 holes.push(end.max(state.log_start)..offsets.end);
             }
         }
+        // A segment whose last batch reaches the next segment has given an empty range.
         holes.retain(|hole| !hole.is_empty());
         Ok(holes)
     }

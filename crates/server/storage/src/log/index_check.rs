@@ -51,6 +51,7 @@ pub(super) fn repair_indexes(
 }
 
 /// Returns true if the time index, a file of `length` bytes, ends in entries that this segment can have.
+/// `next_offset` is the base offset of the next segment.
 fn time_index_is_valid(
     dir: &PartitionDirectory,
     segment: &Segment,
@@ -58,7 +59,8 @@ fn time_index_is_valid(
     next_offset: Offset,
 ) -> Result<bool, StorageError> {
     if length == 0 {
-        // Only batches without timestamps leave the index empty.
+        // Only batches without timestamps leave the index empty. To stay cheap, this checks only the first batch:
+        // `first_timestamp` returns its highest timestamp, if it has one.
         return Ok(segment.size() == 0 || first_timestamp(segment, &segment.file()?, segment.size())?.is_none());
     }
     if !length.is_multiple_of(TimeEntry::LENGTH as u64) {
@@ -66,7 +68,8 @@ fn time_index_is_valid(
     }
 
     let name = segment.name(names::TIME_INDEX);
-    // The last two entries are enough to check that the end of the index ascends.
+    // The last two entries are enough to check that the end of the index ascends. `follows` requires a higher
+    // timestamp, and an offset that is not lower.
     let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
     let position = length - tail.len() as u64;
     let read = dir.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
@@ -79,7 +82,7 @@ fn time_index_is_valid(
         return Ok(false);
     }
 
-    // An entry of zeros is valid only if the first batch really has timestamp 0.
+    // An entry of zeros is valid only if the highest timestamp of the first batch really is 0.
     let ends_in_zeros = entries.last() == Some(&TimeEntry { timestamp: 0, relative_offset: 0 });
     Ok(!ends_in_zeros || first_timestamp(segment, &segment.file()?, segment.size())? == Some(0))
 }

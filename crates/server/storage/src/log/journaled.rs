@@ -249,8 +249,9 @@ impl Log {
         self.end_membership(Offset::MAX)
     }
 
-    /// Leaves the journal: fsyncs the journaled segment, and removes its marker durably. Does nothing unless that
-    /// segment starts before this offset. The caller holds `sync_lock`.
+    /// Ends the journaling of this log: fsyncs the journaled segment, and removes its marker durably. It does not
+    /// withdraw the entries that exist. Does nothing unless that segment starts before `offset`, because a caller
+    /// changes only such segments. The caller holds `sync_lock`.
     fn end_membership(&self, offset: Offset) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else { return Ok(()) };
@@ -258,19 +259,22 @@ impl Log {
         if base_offset >= offset {
             return Ok(());
         }
+        // From here on, `record_journaled` rejects a round that is still in progress.
         *membership = Membership::Out;
         drop(membership);
 
+        // This fails if the directory is offline.
         self.dir.check()?;
         let state = self.state.load();
-        // Records above the flushed offset may be durable only in the journal. `seal` fsyncs the segment.
+        // Records above the offset of the last direct fsync may be durable only in the journal. `seal` fsyncs the
+        // segment, if the log still has it.
         if let Some(segment) = state.segments.iter().find(|segment| segment.base_offset == base_offset)
             && self.flushed_offset() < state.end.offset
         {
             self.seal(segment)?;
         }
 
-        // The removal is never retried, so a failure takes the directory offline.
+        // The log has left the journal, so nothing retries the removal, and a failure takes the directory offline.
         self.dir.remove(&marker_name(base_offset, token)).inspect_err(|error| self.dir.health().fail(error))?;
         self.dir.sync_directory()
     }

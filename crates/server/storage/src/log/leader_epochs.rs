@@ -74,7 +74,9 @@ fn epochs_of_batches(segments: &[Arc<Segment>]) -> Result<Epochs, StorageError> 
     let mut epochs = Epochs::default();
     for segment in segments {
         let mut headers = Headers::new(segment.file()?, 0, segment.size());
+        // The scan of a segment ends at its end, or at the first header that is not valid.
         while let Step::Batch(_, header) = headers.next().map_err(|error| segment.failed("read", error))? {
+            // `assign` adds an entry only where the epoch changes.
             epochs.assign(header.leader_epoch(), header.base_offset());
         }
     }
@@ -159,13 +161,14 @@ impl Log {
 
     /// Writes `leader-epoch-checkpoint` if it is out of date. With `durably`, also ensures that it is fsynced.
     pub(super) fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
-        // This lock blocks writers, but not readers: a fetch needs the epochs on a worker, and must not wait for this
-        // fsync.
+        // This lock blocks writers, but not readers: a fetch reads the epochs on a thread of the async runtime, and
+        // must not wait for this fsync.
         let slot = self.epochs.upgradable_read();
+        // Any change loads the epochs first, so there is nothing to write unless they are loaded.
         let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &*slot else { return Ok(()) };
         let is_synced = if *changed {
-            // Recovery cannot rebuild the epochs of remote records from the batches, so a log that has any always
-            // fsyncs.
+            // The records between the log start and the first local offset are only in the object store. Recovery
+            // cannot rebuild their epochs from the batches, so a log that has any always fsyncs.
             let durably = durably || self.log_start_offset() < self.local_start_offset();
             runtime::Disk::block_in_place(|| self.dir.write(names::EPOCHS, &epochs.encode(), durably))?;
             durably
@@ -176,6 +179,7 @@ impl Log {
             return Ok(());
         };
 
+        // No writer can have changed the epochs since they were read, because the lock is upgraded without a release.
         let mut slot = RwLockUpgradableReadGuard::upgrade(slot);
         if let EpochsOnDemand::Loaded { changed, unsynced, .. } = &mut *slot {
             *changed = false;

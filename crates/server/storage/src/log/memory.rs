@@ -82,7 +82,7 @@ impl LogAccounts {
         self.node.indexes.used().saturating_sub(self.tail_bytes())
     }
 
-    /// Bytes that enlarged tail caches may take. [`Log::release_tail`] frees those of a log.
+    /// The bytes that are reserved for enlarged tail caches. [`Log::release_tail`] frees those of a log.
     pub fn tail_bytes(&self) -> usize {
         self.node.tails.used()
     }
@@ -191,8 +191,8 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    /// Replaces the log's charges if they have changed.
-    /// `segments` is the number of the log's segments.
+    /// Sets the log's charges to its current producer state, index size and number of `segments`. `counted` holds the
+    /// charges, and is `None` before the first call. A `Charge` counts its bytes in an account until it is dropped.
     pub(super) fn update(
         counted: &mut Option<Counted>,
         accounts: &LogAccounts,
@@ -260,12 +260,14 @@ impl Log {
 
     /// Empties the tail cache. The next writes fill it again.
     pub fn release_tail(&self) {
+        // `publish` blocks readers while the closure runs, so the old cache is freed only after it has returned.
         drop::<Tail>(self.publish(|state, _| std::mem::take(&mut state.tail)));
     }
 
     /// Moves the active segment's index entries to their files, except for the last few. Waits for the disk.
     /// This frees their memory.
     pub fn evict_index(&self) -> Result<(), StorageError> {
+        // This fails if the log directory is offline.
         self.dir.check()?;
         let active = self.lock_writer().opened().map(|open| (self.truncation_count(), open.active.segment.clone()));
         let Some((truncations, segment)) = active else { return Ok(()) };

@@ -187,19 +187,18 @@ pub struct Log {
     is_blocked: AtomicBool,
     /// `flush.messages` or `flush.ms` is or was set.
     has_flush_rule: AtomicBool,
-    /// How many more writes keep their bytes in the tail cache. Readers at the tail raise it.
+    /// How many more writes also keep their bytes in memory for readers at the log end. Such readers raise it.
     writes_to_cache: AtomicU8,
     /// A [`Tiering`].
     tiering: AtomicU8,
-    /// The store is the object store that holds the remote segments.
-    /// A tiered log is compacted only below this offset, so that its copies in the store have every record.
+    /// A tiered log is compacted only below this offset, so that its copies in the object store have every record.
     tiered_end: AtomicI64,
     /// The latest of `epochs`, or `i64::MIN`.
     latest_epoch: AtomicI64,
     /// The number of producers in the producer state, as of the last write.
     producer_count: AtomicUsize,
-    /// That file of the log directory lets the next startup detect a log that has lost records or segments.
-    /// The end offset that `vltava-run` records for this log.
+    /// The end offset that `vltava-run` records for this log. That file of the log directory lets the next startup
+    /// detect a log that has lost records or segments.
     recorded_end: AtomicI64,
     /// The address of the segment list that `vltava-run` was last written from. Every change of the segments replaces
     /// the list.
@@ -210,6 +209,7 @@ pub struct Log {
     /// Recently rejected batches, which later batches of the same producer must not overtake.
     rejections: admission::Rejections,
     topic_id: topic_id::TopicId,
+    /// The leader epochs. Only the latest is known until their file is read at the first use.
     epochs: RwLock<EpochsOnDemand>,
     /// The segments are fsynced up to this offset.
     synced: AtomicI64,
@@ -265,8 +265,8 @@ impl Log {
         Log::from_summary(disk, directory, partition, &summary, options, clock, health)
     }
 
-    /// An existing, consistent log. Its files are opened at the first use.
-    /// `directory` is the log directory, and `health` is the state that all its logs share.
+    /// An existing, consistent log. `summary` has its offsets and segments, so its files are opened only at the first
+    /// use. `directory` is the log directory, and `health` is the state that all its logs share, including their count.
     pub(crate) fn from_summary(
         disk: &Disk,
         directory: &Path,
@@ -337,6 +337,8 @@ impl Log {
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),
             start: start::Start::default(),
+            // The argument is the end offset at load time, below which the log may already have gaps. It is `None`
+            // for a log without segments, which has none.
             gaps: gaps::GapMarker::new(summary.segments.last().map(|_| summary.log_end)),
             rejections: admission::Rejections::default(),
             producer_count: AtomicUsize::new(0),
@@ -502,7 +504,7 @@ impl Log {
         supports_epoch_bump: bool,
     ) -> Result<Option<VerificationGuard>, StorageError> {
         let now = self.monotonic_ms();
-        // The queue need not be written: its batches are already in the producer state.
+        // Queued appends need not be written first: their batches are already in the producer state.
         let mut writer = self.lock_writer();
         // Remember a rejection, so that the producer's next batch is not accepted ahead of this one.
         let on_error = |error: &StorageError| self.record_rejection(producer_id, sequence, error);
@@ -510,6 +512,7 @@ impl Log {
         // An unknown producer is rejected if there is no memory for it, or if it may have an earlier rejected batch.
         self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(on_error)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
+        // The producer state may have grown, so this updates the log's part of the shared memory counters.
         self.count_memory(open);
         Ok(guard)
     }

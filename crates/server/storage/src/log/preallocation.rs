@@ -112,7 +112,8 @@ impl Log {
         (fits && self.dir.health().space_level() == SpaceLevel::Enough).then_some(length)
     }
 
-    /// Preallocates blocks up to `end`, and some more for later writes.
+    /// Preallocates blocks up to the file position `end`, and some more for later writes. The file's length stays the
+    /// same. Preallocation is optional, so the only error is a failure to undo it.
     fn reserve(&self, active: &mut Active, end: u64) -> Result<(), StorageError> {
         if end < MIN_PREALLOCATION_POSITION || end <= active.preallocation.reserved {
             return Ok(());
@@ -129,11 +130,12 @@ impl Log {
         let limit = u64::from(self.options.load().segment_bytes);
         // Add a quarter of the segment's size, but do not go beyond `segment.bytes` unless this write does.
         let until = (end + (end / 4).min(MAX_PREALLOCATED_BYTES)).min(limit).max(end);
+        // This skips the blocks that are already preallocated or written.
         let from = active.preallocation.reserved.max(active.size);
         active.preallocation.reserved = match active.file.preallocate(from, until - from) {
             Ok(()) => until,
-            // Do not try again for this segment, and free any partial preallocation. If the disk is too full, the write
-            // itself reports that.
+            // Free any partial preallocation. `u64::MAX` makes every later call for this segment return at once. If the
+            // disk is too full, the write itself reports that.
             Err(_) => {
                 active.file.set_len(active.size).map_err(|error| active.segment.failed("truncate", error))?;
                 u64::MAX
@@ -163,6 +165,7 @@ impl Log {
         }
 
         let mut writer = self.writer.lock();
+        // This fails if the log directory is offline.
         self.dir.check()?;
         if let Some(open) = writer.opened() {
             if !open.active.preallocation.is_quiet(self.clock.monotonic()) {

@@ -15,6 +15,7 @@ use crate::names;
 use crate::remote_index::AbortedList;
 use crate::segment::{CleanedSegment, FinishedSegment, PartitionDirectory, Segment};
 
+/// A segment's batches are buffered until they have this size, and are then written.
 const IO_BYTES: usize = 1024 * 1024;
 
 /// Segments that will precede a log's first one. Dropping it removes their files.
@@ -111,8 +112,9 @@ impl Log {
         }
     }
 
-    /// Inserts the prefix before the first segment. Returns false, and changes nothing, if the log is busy or has
-    /// changed. `before` runs while compaction is locked out.
+    /// Inserts the prefix before the first segment. Returns false, and adds no segment, if the log is being compacted
+    /// or moved, if it has changed, or if the prefix has no finished segment. `before` runs while compaction is locked
+    /// out, so that the caller can move the cleaner's checkpoint back to cover the new segments.
     pub fn prepend(
         &self,
         prefix: Prefix,
@@ -122,14 +124,17 @@ impl Log {
         let Some(first) = prefix.finished.first().map(|segment| segment.base_offset) else { return Ok(false) };
         before()?;
 
-        // The store's compaction may have removed batches and tombstones anywhere in the prefix. So the log may have
-        // gaps up to its end, and the purged offset, below which tombstones may be missing, must reach that far too.
+        // The store's compaction may have removed batches and tombstones anywhere in the prefix. So the limit below
+        // which gaps in the offsets are legitimate (`known`) must reach its end, and so must the purged offset, below
+        // which tombstones may be missing. The limits only rise, so 0 keeps the one for gaps inherited from another
+        // broker.
         self.allow_gaps(GapLimits { known: prefix.end, inherited: 0 })?;
         if self.options.load().compact {
             self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
         }
 
         self.with_writer(|open| {
+            // Tiering may have been turned off since the prefix was started.
             let is_unchanged = self.is_tiered()
                 && self.truncation_count() == prefix.truncations
                 && self.state.load().segments.first().is_some_and(|segment| segment.base_offset == prefix.end);
@@ -145,8 +150,9 @@ impl Log {
                 self.dir.write(&names::file_name(first, names::SNAPSHOT), snapshot, durably)?;
                 open.producers.snapshots.insert(first);
             }
-            // The directory's journal may still have entries of deleted segments in this range. Withdraw them, so that
-            // a replay after a crash cannot write them into the new segments.
+            // The log directory's journal holds acknowledged batches whose segments may not be fsynced yet, and may
+            // still have some of deleted segments in this range. Withdraw them, so that a replay after a crash cannot
+            // write them into the new segments.
             self.leave_journal(prefix.end)?;
             // After a partial rename, only the next startup can complete or undo it, so the log directory goes offline.
             prefix.rename_all().inspect_err(|error| self.dir.health().fail(error))?;
@@ -155,6 +161,7 @@ impl Log {
                 Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size))
             };
             let added: Vec<_> = prefix.finished.iter().map(to_segment).collect();
+            // Readers see the new segments from here on.
             self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
             // Update `vltava-run`, which lists the segments so that startup can detect missing ones.
             self.dir.record_first_segment(first);

@@ -88,7 +88,7 @@ impl ProducerMemory {
         // Before the table grows, remove the topics that have no log any more.
         if topics.len() == topics.capacity() {
             topics.retain(|_, account| account.strong_count() > 0);
-            // Without spare capacity, every insertion could scan the table.
+            // Without this spare capacity, a nearly full table could be scanned again for every insertion.
             let count = topics.len();
             topics.reserve(count);
         }

@@ -105,6 +105,7 @@ impl Found {
 /// Fails if the first batch of the slice has a wrong CRC or cannot be parsed.
 fn check_first_batch(segment: &Segment, slice: &FileSlice) -> Result<(), StorageError> {
     let end = slice.position + u64::from(slice.length);
+    // The reader fetches few bytes at once, because only one batch is needed.
     let mut batches = WholeBatches::new(slice.file.clone(), slice.position, end).reading(batch::HEADER_LENGTH);
     match batches.next().map_err(|error| segment.failed("read", error))? {
         Step::Batch(position, batch) => batch.check_crc().map_err(|error| segment.corrupt(position, error.to_string())),
@@ -205,7 +206,8 @@ impl Log {
         }
     }
 
-    /// Finds the batches through the offset index and their headers, and adds them to `result`.
+    /// Finds the batches through the offset index and their headers, and adds them to `result`. It returns `result`
+    /// without a slice if no batch is visible or none fits.
     #[inline(never)]
     fn read_by_search(
         &self,
@@ -215,7 +217,9 @@ impl Log {
     ) -> Result<ReadResult, StorageError> {
         let Search { from, limit, max_bytes, min_one_batch, isolation, checks_headers } = search;
 
-        // `None` means that the search cannot be trusted, so that a verified read, which checks each CRC, must decide.
+        // A span is a run of whole batches in one segment. `checked_span` returns `None` if their headers do not match
+        // the requested offsets. `None` means that the search cannot be trusted, so that a verified read, which checks
+        // each CRC, must decide. That one fails if the first batch is corrupt.
         let span = match state.search(from, limit, max_bytes, min_one_batch) {
             // The first batch does not fit.
             Ok(Some(span)) if span.length == 0 && !min_one_batch => return Ok(result),
@@ -247,9 +251,10 @@ impl Log {
         debug_assert!(from < next_offset);
         let segment = &state.segments[index];
         let slice = FileSlice { file: segment.file_to_send()?, position, length, bytes: None };
-        // `sendfile` does not check CRCs. The bookmarks detect a read of old records that does not continue an earlier
-        // one, as when a client retries after a wrong CRC, and then run this check. The closure returns whether it
-        // could check the batch.
+        // `sendfile` does not check CRCs. The bookmarks remember where recent reads have ended. They run the closure
+        // for a read that does not continue an earlier one, as when a client retries after a wrong CRC. The closure
+        // returns whether it could check the batch. This applies only to old records: those before the recovery
+        // point, up to which the log is flushed to disk.
         if from < self.recovery_point() {
             // Check only a cached batch, so as not to wait for the disk. A client that retries has just brought the
             // batch into the page cache.

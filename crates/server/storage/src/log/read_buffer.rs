@@ -28,7 +28,8 @@ impl ReadBuffer {
         ReadBuffer { chunk: BytesMut::new(), copied_bytes: 0, limit }
     }
 
-    /// Copies two slices into one piece, unless that would exceed the limit.
+    /// Copies two slices into one piece, unless that would exceed the limit. A tail cache is a ring, so a read from it
+    /// can have two parts.
     pub(super) fn join(&mut self, first: &[u8], second: &[u8]) -> Option<Bytes> {
         let length = first.len() + second.len();
         let remaining = self.limit - self.copied_bytes;
@@ -37,7 +38,8 @@ impl ReadBuffer {
         }
 
         if self.chunk.capacity() < length {
-            // Each chunk doubles the total, and a single read takes only what it needs.
+            // A new chunk is as large as all copies so far, within both limits, so that many reads need few
+            // allocations. The first one has only the size of its read.
             let doubling = self.copied_bytes.min(MAX_CHUNK_BYTES).min(remaining);
             self.chunk = BytesMut::with_capacity(length.max(doubling));
         }
@@ -45,6 +47,7 @@ impl ReadBuffer {
 
         self.chunk.extend_from_slice(first);
         self.chunk.extend_from_slice(second);
+        // `split` takes the written bytes, and leaves the rest of the allocation in `chunk` for the next read.
         Some(self.chunk.split().freeze())
     }
 }

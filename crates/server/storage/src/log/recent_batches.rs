@@ -34,12 +34,13 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
     let end = producers.end();
     let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(true) };
 
-    // Go back through the segments, and collect the index and the start position of each one to read. A walk must start
-    // at an indexed batch.
+    // Go back through the segments, and collect the index and the start position of each one to read. Reading must
+    // start at a batch boundary, so `indexed_position` moves the start back to an entry of the offset index.
     let mut walks = Vec::new();
     let mut bytes_left = bytes;
     for index in (0..=last).rev() {
         let segment = &state.segments[index];
+        // `position_before` gives the position of a batch at or before the snapshot's offset.
         let size = if index == last { segment.position_before(end)? } else { state.size_of(index) };
         let start = segment.indexed_position(size.saturating_sub(bytes_left))?.min(size);
         walks.push((index, start));
@@ -71,6 +72,8 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
         }
     }
 
+    // A producer takes its batches from `known` only if the epoch and the last batch there agree with the snapshot's.
     producers.restore_recent_batches(&known);
+    // Bytes are left only if the search has reached the start of the first segment.
     Ok(bytes_left > 0 || batch_count >= MIN_BATCHES)
 }

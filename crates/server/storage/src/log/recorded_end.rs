@@ -1,6 +1,7 @@
-//! A log's line in `vltava-run`. It lists the segments and points into the last one that has records, so startup
-//! detects if a segment or the whole partition was removed. This costs two small writes for each segment. The log's
-//! next fsync includes them.
+//! A log's line in `vltava-run`, the file of a log directory against which startup checks the logs after an unclean
+//! shutdown. The line lists the segments and points into the last one that has records, so startup detects if a segment
+//! or the whole partition was removed. This costs two small writes for each segment. The log's next fsync includes
+//! them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
@@ -53,24 +54,28 @@ impl Log {
         }
     }
 
-    /// The line for the current state, which the caller must write.
+    /// The line for the current state with the full segment list, which the caller must write.
     pub(crate) fn end_line(&self) -> String {
         self.line(false)
     }
 
-    /// Builds the log's line, and remembers what it lists. With `may_continue`, a long list that has only grown is not
-    /// repeated.
+    /// Builds the log's line from its end offset and each segment's base offset and size, and remembers what it lists.
+    /// With `may_continue`, a long list that has only grown is not repeated: the line extends the earlier one with the
+    /// new segments.
     fn line(&self, may_continue: bool) -> String {
         let state = self.state.load();
-        // `i64::MAX` means that the file lists no segments for this log, so there is no list to continue.
+        // `first_recorded` is the base offset of the first segment that the file lists for this log. Removing a listed
+        // segment invalidates the list and sets it to `i64::MAX`, and then there is no list to continue.
         let is_invalidated = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
+        // `record_end` compares the log with these two values to find out whether a new line is due.
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
         self.dir
             .first_recorded
             .store(state.segments.first().map_or(i64::MAX, |segment| segment.base_offset), Ordering::Relaxed);
         let first = state.segments.first().map_or(state.end.offset, |segment| segment.base_offset);
-        // Startup reports a loss if the log's first segment starts above this offset.
+        // When a removal invalidates the list, the file gets this offset instead. Startup reports a loss if the log's
+        // first segment starts above it.
         self.dir.max_first_segment.fetch_max(first, Ordering::Relaxed);
 
         let segments =

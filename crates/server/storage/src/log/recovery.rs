@@ -101,6 +101,7 @@ pub(crate) fn load(
     // that is missing between them.
     let is_topic = *dir.partition.topic != *CLUSTER_METADATA;
     let is_copied_topic = is_topic && hints.is_copy;
+    // A segment that the log did not have at its clean shutdown is what a second `rsync` leaves behind.
     if is_copied_topic || is_topic && copied::has_added_segment(dir, &files, closed) {
         let holes = copied::join_segments(dir, &files, closed, hints.log_start, keep)?;
         // After a clean shutdown, the summary shows which segments are missing.
@@ -128,6 +129,8 @@ pub(crate) fn load(
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
     repair_txn_indexes(dir, &files, &segments, hints.recovery_point)?;
+    // `epochs` is the working history, and `file_epochs` what the file has. After a crash, the file may start above the
+    // log start offset, so the earlier epochs are added from the batches.
     let (epochs, file_epochs) = read_epochs(dir, &segments)?;
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
     let snapshots = snapshot_offsets(&files);
@@ -206,8 +209,8 @@ struct Recovery<'a> {
     hints: Hints,
     /// `None` if the log does not record its gaps.
     gap_limits: Option<GapLimits>,
-    /// The recovery point in the checkpoint file. It is higher than the one in `hints` if the last segment was
-    /// replaced.
+    /// The recovery point in the checkpoint file. It can be higher than the one in `hints` for a copy, or if the last
+    /// segment was replaced.
     synced: Offset,
     epochs: Epochs,
     /// The epochs in `leader-epoch-checkpoint`, or `None` if it cannot be read.
@@ -348,7 +351,8 @@ impl Recovery<'_> {
     }
 
     /// Validates the batches of a segment, and rebuilds its indexes. It adds their leader epochs, and applies those
-    /// from `from` on to `producers`. It stops at the first invalid batch, which it leaves for the caller to truncate.
+    /// from `from` on to `producers`, which has the earlier ones from a snapshot. It stops at the first invalid batch,
+    /// which it leaves for the caller to truncate.
     fn scan_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -356,8 +360,8 @@ impl Recovery<'_> {
         producers: &mut Producers,
     ) -> Result<SegmentEnd, StorageError> {
         let size = segment.size();
-        // The index entries before `from` are kept, and the scan starts at `start`, the last of them. `files` has what
-        // the index files contain, if they are valid.
+        // The index entries and aborted transactions before the offset `from` are kept. The scan starts at `start`, the
+        // file position of the last kept entry. `files` has what the index files contain, if they are valid.
         let Trusted { mut index, mut aborted, start, files, .. } = trusted_part(segment, from)?;
         let mut batches = WholeBatches::new(segment.file()?, start, size);
         let mut position = start;
@@ -368,8 +372,11 @@ impl Recovery<'_> {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(_, batch) => batch,
                 Step::End => break None,
+                // The guard truncates the file and returns true if only zeros follow, which a busy log writes after its
+                // last batch.
                 Step::Broken(..) if self.truncate_padding(segment, position, expected_offset)? => break None,
-                // One flipped bit in the length or the magic byte was corrected in the file, so read the batch again.
+                // The guard returns true if it has corrected one flipped bit of the length or the magic byte in the
+                // file. The batch is then read again.
                 Step::Broken(..) if self.restore_framing(segment, position, expected_offset)? => {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
@@ -379,7 +386,8 @@ impl Recovery<'_> {
 
             let header = *batch.header();
             let location = (&**segment, position);
-            // The first batch after an index entry has no known predecessor.
+            // The first batch of a scan that starts within the segment has no known predecessor, so its offset is not
+            // checked here. A batch with a wrong CRC is left to `check`.
             if header.base_offset() != expected_offset && (position > start || start == 0) && batch.crc_is_valid() {
                 // A flipped bit in the base offset is corrected in the same way. Any other difference must be a
                 // legitimate gap.
@@ -392,7 +400,8 @@ impl Recovery<'_> {
                 }
             }
 
-            // Epochs can decrease in a partition that was copied into a recreated topic, and Kafka keeps such batches.
+            // Only the metadata log's epochs must not decrease. Those of a partition that was copied into a recreated
+            // topic can, and Kafka keeps such batches.
             let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected_offset, min_epoch) {
                 // A wrong length that still fits in the file shows up as a wrong CRC.
@@ -409,6 +418,8 @@ impl Recovery<'_> {
             epoch = batch.leader_epoch();
             // Epochs below the log start offset are dropped, and must not displace later entries.
             let is_retained = batch.last_offset() >= self.hints.log_start;
+            // `self.epochs` is the history from `leader-epoch-checkpoint`. If the batch's epoch differs from it, the
+            // batch wins, unless its epoch, which the CRC does not cover, is the corrupt one.
             if is_retained
                 && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
                 && !self.has_corrupt_epoch(location, &header)?
@@ -426,9 +437,11 @@ impl Recovery<'_> {
         index.add_largest();
         let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         if files.as_ref().is_some_and(|files| files.equal(&index, &aborted)) {
+            // The files are up to date, so the indexes need not stay in memory.
             segment.unload_index();
         } else if is_last && files.is_some_and(|files| files.are_prefix_of(&index, &aborted)) {
-            // The usual state of a written log after a kill. A checkpoint also adds such entries without an fsync.
+            // The files only lack the newest entries, as is usual for the active segment after a kill. These are
+            // appended without an fsync, as a checkpoint does too.
             segment.extend_index(index)?;
         } else {
             segment.replace_index(index)?;
@@ -455,11 +468,12 @@ impl Recovery<'_> {
         let producers = match scanned {
             Some(mut producers) => {
                 if self.file_epochs.as_ref() != Some(&self.epochs) {
+                    // `true` fsyncs the file, here and below.
                     self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
                 self.clean_up_snapshots()?;
-                // Write a snapshot at the log end, unless the recovery point covers it. The next recovery would trust
-                // the indexes up to such a snapshot, and they are not fsynced.
+                // Write a snapshot at the log end, but not at or below the recovery point. The next recovery would
+                // start at such a snapshot and trust the indexes before it, which are not fsynced.
                 let is_covered = self.end <= self.hints.recovery_point
                     && self.segments.last().is_some_and(|segment| segment.size() > 0);
                 if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {

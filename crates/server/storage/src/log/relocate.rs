@@ -123,9 +123,8 @@ impl From<StorageError> for EarlyExit {
 }
 
 impl Log {
-    /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `throttle` ended
-    /// The removal is `None` if no old directory is left.
-    /// the move. After an error, the log is unchanged in its old directory.
+    /// Moves the log, and returns the pending removal of its old directory, or `None` if no old directory is left. The
+    /// inner `Err` means that `throttle` ended the move. After an error, the log is unchanged in its old directory.
     pub(crate) fn relocate(
         &self,
         relocation: &Relocation<'_>,
@@ -136,7 +135,7 @@ impl Log {
             Err(EarlyExit::Interrupted(control)) => remove(relocation.future).map(|()| Err(control)),
             Err(EarlyExit::Restart) => unreachable!("relocate_exclusively retries after a truncation"),
             Err(EarlyExit::Failed(error)) => {
-                // If this fails, the next startup removes the copy.
+                // If the target directory is offline or the removal fails, the next startup removes the copy.
                 let _ = relocation.future.check().and_then(|()| remove(relocation.future));
                 Err(error)
             }
@@ -168,29 +167,33 @@ impl Log {
         }
     }
 
-    /// Switches the log to the new directory. If there is a copy, it must be complete and fsynced, and gets the log's
-    /// name.
-    /// Without `copied`, the log has no files yet. Returns the pending removal of the old directory, if one is left.
+    /// Switches the log to the new directory. The caller holds the writer's lock. With `copied`, the `-future`
+    /// directory has a complete and fsynced copy, and gets the log's name. Otherwise the log has no files yet.
+    /// Returns the pending removal of the old directory, if one is left.
     fn finish_move(&self, relocation: &Relocation<'_>, copied: bool) -> Result<Option<Removal>, StorageError> {
         (relocation.prepare)()?;
         let name = names::partition_directory(&self.dir.partition);
         if copied {
             relocation.future.rename_durably(&name)?;
         } else {
+            // The directory does not exist yet, so this only sets the name under which it will be created.
             relocation.future.set_future_name(&name);
         }
 
-        // The log's entries in the journal, a write-ahead log, belong to the old log directory.
+        // The journal is a write-ahead log that the logs of one log directory share. This log's entries stay in that
+        // of the old directory, so the log forgets them.
         self.reset_journal_membership();
+        // `former` is the old partition directory. The segments close their files there, and reopen them by name.
         let former = self.dir.switch_to(relocation.future);
         for segment in self.state.load().segments.iter() {
             segment.reset_cached_state();
         }
-        // The copy is fsynced up to the log end.
+        // The copy is fsynced up to the log end, so the synced offset and the recovery point rise to it.
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
         self.raise_max_recovery_point(end);
-        // Invalidate a running checkpoint, which wrote its files to the old directory.
+        // A running checkpoint has written its files to the old directory. A change of this counter makes it discard
+        // its result.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         // The epochs may also have been written to the old directory, so mark their file as out of date.
         if let EpochsOnDemand::Loaded { changed, .. } = &mut *self.epochs.write() {
@@ -198,13 +201,15 @@ impl Log {
         }
 
         (relocation.how.on_moved)();
+        // A log without files may have had no directory.
         if !former.disk.exists(&former.path()) {
             return Ok(None);
         }
 
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved_away = former.rename_as_deleted(&names::deleted_directory(&self.dir.partition, id));
-        // Keep a later startup from replaying the old directory's journal entries for this log.
+        // Keep a later startup from replaying the old directory's journal entries for this log. `health` has that
+        // journal. A failure costs only a needless copy of the entries at that startup.
         self.withdraw_if_possible(&former.health());
         match moved_away {
             Ok(path) => {

@@ -51,6 +51,7 @@ impl Log {
         }
 
         batch::set_base_offset(&mut bytes, range.start);
+        // The batch length follows the base offset, and counts the bytes after these two fields (`LOG_OVERHEAD`).
         bytes[size_of::<Offset>()..LOG_OVERHEAD].copy_from_slice(&((length - LOG_OVERHEAD) as u32).to_be_bytes());
         bytes[MAGIC_AT] = batch::MAGIC as u8;
         if let Some(epoch) = self.epoch_of(range.end - 1)? {
@@ -79,6 +80,7 @@ impl Log {
         let copied = self.copy_patched(segment, base..next.base_offset, patches, gaps, &mut output);
         match copied.and_then(|()| output.finish(aborted)) {
             Ok(finished) if self.truncations.load(Ordering::Acquire) == truncations => {
+                // `replace` returns `None` if the log has been truncated or deleted since the segment was read.
                 let removal = self.replace(std::slice::from_ref(segment), finished)?;
                 self.dir.sync_directory()?;
                 Ok(removal)
@@ -89,7 +91,10 @@ impl Log {
     }
 
     /// Writes the segment's intact batches to `output`, with a patch in place of each corrupt range. Fails if a patch
-    /// is missing or does not restore the segment.
+    /// is missing or does not restore the segment. `range` has the segment's offsets.
+    ///
+    /// With `Gaps::Rejected`, every offset without a batch counts as corrupt. `Gaps::Allowed` accepts the gaps that
+    /// compaction may have left.
     fn copy_patched(
         &self,
         segment: &Segment,
@@ -98,14 +103,17 @@ impl Log {
         gaps: Gaps,
         output: &mut CleanedSegment,
     ) -> Result<(), StorageError> {
+        // The 0 is the file position in the error.
         let reject = |reason: &str| Err(segment.corrupt(0, reason.to_owned()));
         let log_start = self.log_start_offset();
         let mut offset = range.start;
+        // The offset after the last batch that was copied.
         let mut end = range.start;
         // The result may differ in size from the old segment only if it has every offset from the log start on.
         let mut may_resize = gaps == Gaps::Rejected;
 
         while offset < range.end {
+            // Each read returns either intact batches or one corrupt range, from `offset` to `next_offset`.
             let verified = self.read_verified(offset..range.end, IO_BYTES, gaps)?;
             let (records, next_offset, is_patch) = match &verified {
                 Verified::Intact { records, next_offset } => (records, *next_offset, false),
@@ -120,7 +128,8 @@ impl Log {
                 if batch.base_offset() < end || batch.next_offset() > next_offset {
                     return reject("the batches of the other replicas overlap the intact ones");
                 }
-                // The transaction index is kept, and may not cover batches that the old segment lacked.
+                // A resized segment must have no gap before this batch. It must have no transactional batch from a
+                // patch either: the old transaction index is kept, and may not cover batches that the segment lacked.
                 may_resize &= batch.base_offset() <= end.max(log_start) && !(is_patch && batch.is_transactional());
                 end = batch.next_offset();
                 output.add(batch.bytes(), IO_BYTES)?;

@@ -22,9 +22,10 @@ pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
     names.filter_map(|(offset, kind)| (kind == names::SNAPSHOT).then_some(offset)).collect()
 }
 
-/// Loads the newest readable snapshot in `[first, at_most]`, and removes unreadable ones on the way. `first` is the
-/// base offset of the first segment. The snapshot there has the producers of the deleted segments.
-/// `limit` is the maximum number of producers.
+/// Loads the newest readable snapshot in `[first, at_most]`, or returns `None` if there is none. It removes unreadable
+/// ones on the way, from the directory and from the offsets in `snapshots`. `first` is the base offset of the first
+/// segment. The snapshot there has the producers of the deleted segments.
+/// `limit` is the number of producers from which the loaded state evicts idle ones.
 pub(super) fn newest_snapshot(
     dir: &PartitionDirectory,
     snapshots: &mut BTreeSet<Offset>,
@@ -34,6 +35,7 @@ pub(super) fn newest_snapshot(
 ) -> Result<Option<Producers>, StorageError> {
     while let Some(&offset) = snapshots.range(..=at_most).next_back().filter(|&&offset| offset >= first) {
         let name = names::file_name(offset, names::SNAPSHOT);
+        // A file that has vanished is handled like an empty one.
         let content = dir.read_if_exists(&name)?.unwrap_or_default();
         match Producers::from_snapshot(&content, offset, limit) {
             Ok(mut producers) => {
@@ -42,7 +44,8 @@ pub(super) fn newest_snapshot(
                 return Ok(Some(producers));
             }
             Err(reason) => {
-                // A power failure leaves a snapshot that was not fsynced empty or full of zeros, which loses nothing.
+                // A power failure leaves a snapshot that was not fsynced empty or full of zeros. That is no cause for a
+                // warning: the state is rebuilt from an older snapshot and the batches after it.
                 let path = dir.file(&name);
                 if content.iter().all(|byte| *byte == 0) {
                     tracing::debug!(path = %path.display(), "removed an empty producer snapshot");
@@ -73,6 +76,7 @@ pub(super) fn load_producers(
     restore_recent_batches(state, &mut producers)?;
     let from = producers.end();
     if from < end {
+        // `floor` is the index of the segment with this offset, or `None` if the offset is before the first one.
         let first_index = state.floor(from).unwrap_or(0);
         for index in first_index..state.segments.len() {
             replay(&state.segments[index], state.size_of(index), from, &mut producers)?;
@@ -120,6 +124,7 @@ pub(super) fn apply(
     // that older epochs are still fenced.
     if header.is_control() && header.count() == 0 {
         producers.record_epoch(header);
+        // `Plain` means that the batch neither starts nor ends a transaction.
         return Ok(crate::producers::Applied::Plain);
     }
 

@@ -30,7 +30,8 @@ impl Log {
         records: &Bytes,
         leader_epoch: LeaderEpoch,
     ) -> Result<Option<AppendInfo>, StorageError> {
-        // Gap limits are the offsets below which a log may have gaps. `known` marks the gap as one with a known cause.
+        // Gap limits are the offsets below which a log may have gaps. `known` is for gaps with a known cause, and
+        // `inherited` for records from a broker that does not record its gaps.
         self.append_with_gaps(records, leader_epoch, |gap| Some(GapLimits { known: gap.end, inherited: 0 }))
     }
 
@@ -50,7 +51,9 @@ impl Log {
         self.append_with_offsets(records, Origin::RaftLeader, epoch, &mut |_| None)
     }
 
-    /// Checks the batches, records their gaps, and writes them, rolling segments as needed.
+    /// Checks the batches, records their gaps, and writes them, rolling segments as needed. `origin` selects the
+    /// checks: those of `append_as_follower` or of `append_metadata`. `epoch` is the leader's, and `explain` is as in
+    /// `append_with_gaps`. Returns `None` if there is no batch to append.
     fn append_with_offsets(
         &self,
         records: &Bytes,
@@ -62,7 +65,7 @@ impl Log {
         let info = AppendInfo { last_offset: batches.last_offset, ..self.append_info(&batches.first) };
 
         let mut writer = self.lock_writer();
-        // Open the log, and write any batches that are still queued.
+        // Open the log for writing, and write any batches that are still queued. `open` is the state of that writer.
         let (open, options) = self.opened_and_written(&mut writer)?;
         let log_end = self.log_end_offset();
         if info.base_offset < log_end {
@@ -75,7 +78,8 @@ impl Log {
             self.raise_gap_limits(limits)?;
         }
 
-        // The byte range of `records` that is queued but not written yet.
+        // `enqueue` queues a batch, and `write_group` writes the queued batches and makes them visible. With
+        // `Source::Fetched` it writes them unchanged, in one piece. `queued` is their byte range in `records`.
         let mut queued = 0..0;
         for _ in 0..batches.count {
             // Parsing the headers again costs less than a list of them.
@@ -88,6 +92,8 @@ impl Log {
             }
             // `None`: the batch needs no shared copy of its body, because it is written from `records`.
             if let Err(error) = open.enqueue(header, batch.body(), None, origin, options) {
+                // This fails the batches that are queued but not written, and reverts their changes to the producer
+                // state.
                 open.reject_queue(error.clone());
                 return Err(error);
             }

@@ -44,6 +44,7 @@ impl Removal {
 
     /// Removes the files.
     pub fn run(self) -> Result<(), StorageError> {
+        // `check` fails if the log directory is offline. A failed removal below takes it offline.
         self.health.check()?;
         // Remove the log's records from the journal too. Until then, journal replay recognizes the deleted log by its
         // renamed directory.
@@ -127,6 +128,7 @@ impl Log {
 
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
+        // The producer snapshot at each segment's base offset is deleted with it.
         let keeps_snapshot = false;
         let marked = state.segments[..count].iter().map(|segment| {
             open.producers.snapshots.remove(&segment.base_offset);
@@ -157,7 +159,8 @@ impl Log {
             moves
         });
         if moved {
-            // In memory only: the file may keep the old entries until its next write.
+            // In memory only: the file may keep the old entries until its next write. The call fails only if the
+            // epochs cannot be loaded.
             let _ = self.change_epochs(|epochs| ((), epochs.truncate_start(offset)));
             if open.producers.end() < offset {
                 open.producers.set_end(offset);
@@ -201,9 +204,12 @@ impl Log {
         let mut writer = self.writer.lock();
         // `delete` rejects all further writes. It returns false if the log was already deleted.
         if writer.delete() {
+            // This only lowers the directory's count of logs.
             self.dir.health().remove_log();
             // Startup replays the journal only into partitions that are in use, so the segment itself must be fsynced.
             self.stop_journaling()?;
+            // This withdraws the log's entries from the journal. After a failure, the next startup only keeps a
+            // needless copy.
             self.withdraw_if_possible(&self.dir.health());
         }
         self.dir.rename_as_stray()
@@ -213,6 +219,7 @@ impl Log {
     /// directory.
     pub fn delete(&self) -> Result<Option<Removal>, StorageError> {
         let mut writer = self.writer.lock();
+        // The appends that still wait to be written fail.
         if let Some(open) = writer.opened() {
             open.queue.fail(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
@@ -245,7 +252,8 @@ fn deletable(
     now: TimestampMs,
 ) -> Result<Option<Offset>, StorageError> {
     let total: u64 = (0..state.segments.len()).map(|index| state.size_of(index)).sum();
-    // The bytes above `retention.bytes`. A negative limit means that there is none.
+    // The bytes above `retention.bytes`. A negative limit means that there is none. The size and time limits apply only
+    // with `options.delete`, which means that `cleanup.policy` contains `delete`.
     let mut excess = match u64::try_from(options.retention_bytes) {
         Ok(allowed) if options.delete => total.saturating_sub(allowed),
         _ => 0,
@@ -270,6 +278,7 @@ fn deletable(
             break;
         }
 
+        // A closed segment below the log start offset is deleted under any cleanup policy.
         let before_start = next.is_some_and(|next| next <= state.log_start);
         // A segment is deleted for size only if the rest of the log still has at least `retention.bytes`.
         let exceeds_size = options.delete && excess >= size && excess > 0;

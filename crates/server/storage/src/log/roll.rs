@@ -96,25 +96,34 @@ impl Log {
     fn roll_now(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         self.check_descriptors(Descriptors::Exhausted)?;
         let old = open.active.segment.clone();
+        // This truncates the file to its last batch, which removes preallocated blocks and zero padding.
         open.active.release_preallocation()?;
 
-        // A recovery from a snapshot at or below a former recovery point trusts the old segment to end with its last
-        // batch, not with padding or a failed write. And a gap must come from the leader, never from lost records. In
-        // both cases, `seal` fsyncs the old segment first.
+        // `seal` fsyncs the old segment, which is needed in two cases. A follower's new segment may start after a gap
+        // in the leader's offsets, and a crash must not add lost records to that gap. And after a truncation, the
+        // checkpoint file may still have a recovery point at or above `base_offset`. Recovery then trusts the old
+        // segment to end with its last batch, not with padding or a failed write.
         let has_gap = base_offset > self.log_end_offset();
         if has_gap || base_offset <= self.max_recovery_point.load(Ordering::Acquire) {
             self.seal(&old)?;
         }
 
+        // `leader-epoch-checkpoint` is written if it is out of date, without an fsync.
         let durably = false;
         self.write_epochs(durably)?;
+        // A producer snapshot is named after the offset up to which the producer state is complete. `set_end` makes
+        // that the new segment's base offset, even after a gap.
         open.producers.set_end(base_offset);
         self.write_snapshot(open)?;
-        // If the old segment is not fsynced, a marker file tells recovery that a gap before the new one is a loss.
+        // If the old segment is not fsynced, a marker file tells recovery that a gap before the new one is a loss, so
+        // that it ends the log there.
         self.create_unsynced_marker(base_offset, has_gap)?;
+        // This creates the empty segment, and publishes it as the last of the log's segments.
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
 
+        // This updates the log's part of the broker's memory accounting.
         self.count_memory(open);
+        // This completes the old segment's index files, and drops its indexes from memory.
         old.close_index()?;
         self.free_descriptor()?;
         tracing::debug!(partition = %self.dir.partition, base_offset, "rolled a new segment");
@@ -126,6 +135,7 @@ impl Log {
     fn free_descriptor(&self) -> Result<(), StorageError> {
         let state = self.state.load();
         let [.., earlier, last] = closed(&state) else { return Ok(()) };
+        // The levels rise with the descriptors in use, so this returns while less than half of the limit is used.
         if self.dir.disk.descriptors() < Descriptors::Half {
             return Ok(());
         }
@@ -150,7 +160,8 @@ impl Log {
         let name = names::file_name(end, names::SNAPSHOT);
         let snapshot = open.producers.to_snapshot();
         // Recovery trusts the indexes up to a snapshot that the recovery point covers, so such a snapshot is written
-        // durably, after the indexes. Any other needs no fsync.
+        // durably, after the indexes. Any other is written without an fsync (`false`). The highest recovery point so
+        // far counts, because the checkpoint file may still have it after a truncation.
         let written = if end <= self.max_recovery_point.load(Ordering::Acquire) {
             open.active.index_largest_timestamp();
             self.write_covered_snapshot(&open.active.segment, &name, &snapshot)

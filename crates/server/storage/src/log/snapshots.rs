@@ -32,6 +32,8 @@ impl Log {
 
     /// Makes the snapshot at the start of this segment intact and durable. Call it before the earlier segments are
     /// deleted, and then fsync the directory.
+    /// If the snapshot cannot be rebuilt because of corruption or a full disk, this only logs a warning, and the
+    /// producers of the deleted segments may be forgotten.
     pub(super) fn secure_snapshot(
         &self,
         open: &mut OpenLog,
@@ -41,6 +43,7 @@ impl Log {
         let segment = &state.segments[index];
         let name = segment.name(names::SNAPSHOT);
         if self.stored_snapshot(state, index)?.is_none() {
+            // The file is fsynced below, and the caller fsyncs the directory.
             let durably = false;
             let written =
                 self.rebuild_snapshot(state, index).and_then(|content| self.dir.write(&name, &content, durably));
@@ -52,6 +55,7 @@ impl Log {
                 }
                 written => written?,
             }
+            // The open log keeps the offsets of all its snapshot files.
             open.producers.snapshots.insert(segment.base_offset);
         }
         self.dir.sync_file(&name)

@@ -21,8 +21,8 @@ pub(super) struct WriteStart {
     pub time: Duration,
     /// The log directory has had long writes recently, so this one measures whether its thread sleeps.
     is_watched: bool,
-    /// That is the number of times that the thread has slept so far.
-    /// [`Disk::thread_sleeps`] of a watched write.
+    /// The number of times that the thread has slept so far. `None` unless the write is watched and the system counts
+    /// sleeps.
     sleeps: Option<u64>,
 }
 
@@ -42,7 +42,8 @@ impl Log {
         WriteStart { time, is_watched, sleeps }
     }
 
-    /// Reports a slow write to the log directory.
+    /// Ends the timing of a write of `bytes`. A long one is reported to the log directory, which predicts from such
+    /// reports whether its next write will be slow.
     #[inline]
     pub(super) fn end_write(&self, start: &WriteStart, bytes: u64) {
         let now = self.clock.monotonic();
@@ -51,7 +52,9 @@ impl Log {
             return;
         }
 
-        // A thread that has not slept was only preempted, which says nothing about the disk.
+        // A thread that has not slept was only preempted, which ends the watching. A write that has slept makes the
+        // directory slow. Unwatched long writes add up until the directory is watched, and a very long one makes it
+        // slow.
         let delay = match start.sleeps {
             _ if !start.is_watched => Delay::Unknown,
             Some(before) if self.dir.disk.thread_sleeps() == Some(before) => Delay::Preempted,

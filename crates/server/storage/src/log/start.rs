@@ -67,7 +67,8 @@ impl Log {
         if !self.expires_locally(&state) {
             return Ok(false);
         }
-        // By size: the records from `offset` on already fill `retention.bytes`.
+        // By size: the records from `offset` on already fill `retention.bytes`, which is no limit if it is negative.
+        // `options.delete` is true if `cleanup.policy` includes `delete`.
         if let Some(allowed) = u64::try_from(options.retention_bytes).ok().filter(|_| options.delete) {
             let mut later_bytes = 0;
             self.each_slice_from(offset, |_, slice| {
@@ -79,11 +80,13 @@ impl Log {
             }
         }
 
-        // By age: the range check holds if `retention.ms` is not negative, and the batch is older than that.
+        // By age: the range check holds if `retention.ms` is not negative, and the batch is older than that. A batch
+        // without a timestamp expires only with its whole segment, for which `is_too_old` uses the file's time.
         let is_expired = |timestamp: TimestampMs| {
             options.delete && timestamp >= 0 && (0..now_ms.saturating_sub(timestamp)).contains(&options.retention_ms)
         };
 
+        // `floor` gives the index of the segment that contains an offset.
         let segments = state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0));
         for (index, segment) in segments.take_while(|(_, segment)| segment.base_offset < offset) {
             let size = state.size_of(index);
@@ -91,11 +94,14 @@ impl Log {
             if is_too_old(segment, size, &options, now_ms)? {
                 continue;
             }
+            // The index gives the byte position of a batch at or before that offset. From there, only the batch headers
+            // are read.
             let position = segment.position_before(state.log_start.max(segment.base_offset))?;
             let mut headers = Headers::new(segment.file()?, position, size);
             loop {
                 match headers.next().map_err(|error| segment.failed("read", error))? {
                     Step::Batch(_, header) if header.base_offset() >= offset => break,
+                    // Batches that are deleted already, or that have no records, need not have expired.
                     Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
                     Step::Batch(_, header) if is_expired(header.max_timestamp()) => {}
                     Step::Batch(..) => return Ok(false),

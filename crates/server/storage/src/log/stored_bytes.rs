@@ -13,6 +13,7 @@ impl Log {
     /// The size of the local batches whose last offsets are in this range.
     /// Fails if the range starts before the first local segment.
     pub fn bytes_between(&self, offsets: Range<Offset>) -> Result<u64, StorageError> {
+        // This is a snapshot of the segments and the log end, so all sizes below belong together.
         let state = self.state.load();
         // `floor` gives the index of the segment that contains the offset.
         let Some(first) = state.floor(offsets.start) else {
@@ -40,6 +41,8 @@ fn bytes_before(segment: &Segment, size: u64, offset: Offset) -> Result<u64, Sto
     if offset <= segment.base_offset {
         return Ok(0);
     }
+    // The scan of the batch headers starts at a position from the offset index, at or before the batch with `offset -
+    // 1`.
     let mut headers = Headers::new(segment.file()?, segment.position_before(offset - 1)?.min(size), size);
     loop {
         match headers.next().map_err(|error| segment.failed("read", error))? {

@@ -32,7 +32,8 @@ fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool,
     for entry in entries {
         let name = entry.name.as_str();
         // These files end in `.deleted` but must stay. The owner of a metadata snapshot removes it, and the others have
-        // the suffix only so that Apache Kafka removes them. That also applies to the gap marker.
+        // the suffix only so that Apache Kafka removes them. That also applies to the gap marker, which records where
+        // the log may have offsets without a batch.
         let kept_suffixes = [names::DELETED_CHECKPOINT, names::UNSYNCED, names::TXN_CHECKSUM];
         let deleted = name.ends_with(names::DELETED)
             && !kept_suffixes.iter().any(|suffix| name.ends_with(suffix))
@@ -48,7 +49,9 @@ fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool,
     Ok(has_changed)
 }
 
-/// Removes the segments that the `.swap` segments replace, and then renames the `.swap` files.
+/// Removes the segments that the `.swap` segments replace, and then renames the `.swap` files. After
+/// `remove_leftovers`, such a file is a complete replacement that was not yet put in place. Returns true if there was
+/// any.
 fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let swaps: Vec<&Entry> = entries.iter().filter(|entry| entry.name.ends_with(names::SWAP)).collect();
     if swaps.is_empty() {
@@ -64,12 +67,16 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
             covered = Some((low.min(offset), high.max(next)));
         }
     }
+    // If only indexes are still `.swap`, an earlier attempt has already removed the old segments.
     if let Some((low, high)) = covered {
+        // The base offset of the first segment after the replaced ones.
         let mut next_segment: Option<Offset> = None;
         for entry in entries.iter().filter(|entry| !entry.name.ends_with(names::SWAP)) {
+            // `offset` is the number in the file's name, and `kind` is the rest after the first dot.
             let Some((offset, kind)) = names::parse_file_name(&entry.name) else { continue };
-            // The segment before the first replaced one is unchanged, so the unsynced-segment marker at that boundary
-            // stays. So do the producer snapshots.
+            // An unsynced-segment marker says that a segment was created before the previous one was fsynced. The
+            // segment before the first replaced one is unchanged, so the marker at that boundary stays. Producer
+            // snapshots are not removed here either.
             let stays = kind == names::SNAPSHOT || (kind == names::UNSYNCED && offset == low);
             if (low..high).contains(&offset) && !stays {
                 dir.remove(&entry.name)?;

@@ -37,6 +37,7 @@ impl Log {
         if flushed >= offset {
             return Ok(flushed);
         }
+        // This fails if the log directory is offline.
         self.dir.check()?;
 
         let state = self.state.load();
@@ -55,6 +56,7 @@ impl Log {
         // A truncation needs `sync_lock`, so the fsynced records are still in the log.
         let end = state.end.offset;
         debug_assert!(end <= self.state.peek(|state| state.end.offset), "the log was truncated during its fsync");
+        // `synced` is what `flushed_offset` returns.
         self.synced.fetch_max(end, Ordering::AcqRel);
         Ok(end)
     }
@@ -63,6 +65,7 @@ impl Log {
     fn sync_files(&self, state: &LogState, flushed: Offset) -> Result<(), StorageError> {
         self.seal_before(flushed)?;
 
+        // `floor` is the index of the segment that has the offset.
         let mut first = state.floor(flushed).unwrap_or(0);
         // A canary is a deliberate bug that only tests enable.
         if canary::planted("sync-skips-old-segments") {
@@ -106,6 +109,7 @@ impl Log {
         }
 
         let options = self.options.load();
+        // Unlike the flushed offset, the synced offset also counts records that are durable in the directory's journal.
         let unsynced_records = self.log_end_offset() - self.synced_offset();
         // A clock that was set back must not delay the fsync.
         let since_ms = now_ms.abs_diff(self.last_sync_ms.load(Ordering::Acquire));
@@ -144,6 +148,8 @@ impl Log {
         if !writer.is_deleted() {
             self.stop_journaling()?;
         }
+        // The markers' removal must be durable, because the next startup may trust the log without listing its
+        // directory.
         self.close_unsynced_markers()?;
         writer.close();
         Ok(self.summary())
@@ -157,8 +163,10 @@ impl Log {
         let is_missing = |active: &&Arc<Segment>| active.size() > 0 && !self.dir.disk.exists(&self.dir.file(&name));
         let Some(active) = state.active().filter(is_missing) else { return Ok(()) };
         match load_producers(&self.dir, &state, self.options.load().max_producers) {
-            // Reads report the corruption. It is no reason to recover the directory's other logs.
+            // No snapshot can be built from a corrupt log. The close still succeeds, because reads report the
+            // corruption, and a failure would make the next startup recover the directory's other logs too.
             Err(StorageError::Corrupt { .. }) => active.sync_index_files()?,
+            // This fsyncs the index files too, before it writes the snapshot.
             producers => self.write_covered_snapshot(active, &name, &producers?.to_snapshot())?,
         }
         self.dir.sync_directory()
@@ -192,9 +200,13 @@ impl Log {
 
     /// Flushes all files to the state that the next writer expects, in this process or another.
     fn finish_writing(&self, open: &mut OpenLog) -> Result<(), StorageError> {
+        // This writes the batches that still wait for a group commit. The outcome of each goes to the request that has
+        // appended it. `check` fails if the log directory is offline.
         self.write_queue(open, &self.options.load());
         self.dir.check()?;
+        // This truncates the active segment to its last batch, which removes preallocated blocks and the zero padding.
         open.active.release_preallocation()?;
+        // The producer snapshot is written for this offset, so that the next writer has no batches to replay.
         open.producers.set_end(self.log_end_offset());
         self.write_snapshot(open)?;
 
@@ -207,10 +219,13 @@ impl Log {
             self.seal(&segment)?;
         }
         self.sync_up_to(self.log_end_offset())?;
-        // Closing the index can add an entry, so the cached counts become invalid.
+        // Closing completes the index files and drops the indexes from memory. It can add an entry, so the cached
+        // numbers of entries become invalid.
         open.active.index_entries = None;
         segment.close_index()?;
 
+        // The index files before the recovery point are durable already. `floor` is the index of the segment that has
+        // it.
         let state = self.state.load();
         let first = state.floor(self.recovery_point()).unwrap_or(0);
         state.segments[first..].iter().try_for_each(|segment| segment.sync_index_files())?;
@@ -220,8 +235,10 @@ impl Log {
             open.producers.snapshots.remove(&offset);
         }
 
+        // `leader-epoch-checkpoint` is fsynced as well as written.
         let durably = true;
         self.write_epochs(durably)?;
+        // The log leaves the journal, the directory's write-ahead log, because its segments are durable themselves.
         self.stop_journaling()?;
         self.dir.sync_directory()?;
         self.raise_max_recovery_point(self.log_end_offset());

@@ -84,7 +84,8 @@ impl Tail {
         debug_assert!(self.ring.capacity() <= self.limit(), "the tail cache holds memory that is not counted");
     }
 
-    /// Grows the ring buffer or evicts its oldest writes until `length` more bytes fit. False if they exceed the limit.
+    /// Grows the ring buffer or evicts its oldest writes until `length` more bytes fit. Returns false if `length` alone
+    /// exceeds the limit. `memory` has the node's accounts, from which it leases the higher limit.
     fn reserve(&mut self, length: usize, memory: &LogAccounts) -> bool {
         let wanted = self.ring.len() + length;
         // Nothing is cached or about to be, so give the memory back.
@@ -94,6 +95,8 @@ impl Tail {
             return true;
         }
         if wanted > BASE_BYTES && self.lease.is_none() {
+            // There is no lease while the node's limit for tail caches is reached, and `BASE_BYTES` then stays the
+            // limit.
             self.lease = memory.lease_tail();
         }
 

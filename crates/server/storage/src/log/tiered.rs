@@ -51,6 +51,7 @@ pub struct StartState {
 impl StartState {
     /// The last stable offset of a log that ends here; `None` if the snapshot is corrupt.
     pub fn last_stable_offset(&self) -> Option<Offset> {
+        // `usize::MAX` sets no limit on the number of producers.
         let producers = Producers::from_snapshot(&self.producers, self.offset, usize::MAX).ok()?;
         producers.open_transactions().map(|(first_offset, _)| first_offset).chain([self.offset]).min()
     }
@@ -111,6 +112,7 @@ impl Log {
             let _writer = self.writer.lock();
             let start = self.local_start_offset();
             self.publish(|state, _| state.log_start = start);
+            // Epochs that are not loaded yet need no change, because loading limits them to the log's offsets.
             if matches!(*self.epochs.read(), super::EpochsOnDemand::Loaded { .. }) {
                 // This cannot fail, because the epochs are already loaded.
                 let _ = self.change_epochs(|epochs| ((), epochs.truncate_start(start)));
@@ -127,6 +129,7 @@ impl Log {
     /// The segment that holds this offset, or `None` if no local segment does.
     pub fn local_segment(&self, offset: Offset) -> Result<Option<LocalSegment>, StorageError> {
         let state = self.state.load();
+        // `floor` finds the last segment that starts at or before the offset, which it also does beyond the log's end.
         let Some(index) = state.floor(offset).filter(|_| offset < state.end.offset) else { return Ok(None) };
         let segment = &state.segments[index];
         let next = state.segments.get(index + 1);
@@ -197,6 +200,8 @@ impl Log {
         let state = self.state.load();
         let index = state.floor(offset).ok_or_else(|| state.out_of_range(offset))?;
         let offset = state.segments[index].base_offset;
+        // The producer snapshot is read from its file if that is intact, and otherwise computed from the earlier
+        // segments.
         let producers = match self.stored_snapshot(&state, index)? {
             Some(snapshot) => snapshot,
             None => {
@@ -214,8 +219,9 @@ impl Log {
         Ok(StartState { offset, epochs: epochs.encode(), producers })
     }
 
-    /// Drops all local records and continues at the state's offset. The records from `log_start` up to there must be
-    /// in the object store. If this is interrupted, the log is empty at its checkpointed start.
+    /// Drops all local records and continues at the state's offset. A follower skips remote records this way. The
+    /// records from `log_start` up to there must be in the object store. If this is interrupted, the log is empty, and
+    /// starts at the log start offset in the directory's checkpoint file.
     pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
         let offset = start.offset;
         let name = names::file_name(start.offset, names::SNAPSHOT);
@@ -227,34 +233,39 @@ impl Log {
             return Err(self.state.load().out_of_range(offset));
         }
 
-        // If this fails, the writer's state is dropped, and the next use reopens the log.
+        // `open` is the writer's state, such as the active segment and the producers. If the closure fails, that is
+        // dropped, and the next use reopens the log from the state that is published to readers.
         self.reopening_after_failure(|open| {
             // Without tiering, the log cannot start before its first segment.
             let log_start = if self.is_tiered() { log_start.clamp(0, offset) } else { offset };
             epochs.truncate_start(log_start);
             epochs.truncate_end(offset);
+            // This leaves an empty log at `log_start`.
             self.remove_all(open, log_start)?;
             self.dir.sync_directory()?;
-            // Announce the new first segment in `vltava-run`, so that the next startup does not take the change for a
-            // loss.
+            // The log directory's file `vltava-run` lets the next startup detect lost segments. It gets the new first
+            // segment beforehand, so that the change does not look like a loss.
             self.dir.record_first_segment(offset);
             let durably = true;
             self.dir.write(&name, &start.producers, durably)?;
             self.dir.write(names::EPOCHS, &epochs.encode(), durably)?;
 
-            // Nothing is published before the last step that can fail on a full disk.
+            // Readers see the new offset only after this step, which is the last that can fail on a full disk.
             let segment = crate::segment::Segment::create(self.dir.clone(), offset)?;
-            // Replace the epochs. `true` marks them as changed.
+            // `true` marks the epochs as changed.
             self.change_epochs(|own| (*own = epochs, true))?;
             self.publish(|state, transactions| {
+                // `activate` adds the end's file position, when it publishes the new segment as the active one.
                 state.end = Mark::without_position(offset);
                 state.high_watermark = state.end;
                 transactions.reset(producers.open_transactions().map(|(first_offset, _)| first_offset));
             });
             open.active = self.activate(segment, |segments, segment| segments.push(segment))?;
 
+            // `snapshots` has the offsets of the snapshot files.
             producers.snapshots.insert(offset);
             open.producers = producers;
+            // The producers have changed, so the log's share of the memory accounting is updated.
             self.count_memory(open);
             self.dir.sync_directory()?;
             // The log is empty, and all its files are durable.
@@ -286,12 +297,15 @@ impl Log {
             let mut paths = Vec::new();
             let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
             for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
-                // Each iteration removes the first segment from the list, so the next one always has index 1.
+                // This makes the next segment's producer snapshot durable. Each iteration removes the first segment
+                // from the list, so the next one always has index 1.
                 self.secure_snapshot(open, &self.state.load(), 1)?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
                 self.dir.sync_directory()?;
                 self.dir.record_first_segment(pair[1].base_offset);
                 open.producers.snapshots.remove(&pair[0].base_offset);
+                // `mark_deleted` renames the segment's files, and also its producer snapshot, and returns their new
+                // names.
                 let keeps_snapshot = false;
                 let marked = pair[0].mark_deleted(keeps_snapshot);
                 // The segment leaves the list even if a rename has failed. The error is returned afterwards.

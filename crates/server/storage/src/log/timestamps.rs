@@ -61,6 +61,7 @@ impl Log {
         let state = self.state.load();
         // A segment's time index gives an upper bound: the record with that timestamp may be gone.
         let mut bounds = Vec::new();
+        // `floor` is the index of the segment that contains the log start offset.
         for (index, segment) in state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0)) {
             bounds.extend(segment.largest_timestamp()?.map(|(timestamp, offset)| (Reverse(timestamp), index, offset)));
         }
@@ -99,22 +100,26 @@ fn rank(record: &OffsetAndTimestamp) -> (TimestampMs, Reverse<Offset>) {
     (record.timestamp, Reverse(record.offset))
 }
 
-/// Finds the record with the highest timestamp from the batch headers of a segment, without its time index.
+/// Finds the first record with the highest timestamp in the segment with this index, without its time index. It reads
+/// all batch headers, and the records of at most two batches. Returns `None` if no record from the log start on has a
+/// timestamp.
 fn newest_in_segment(
     state: &LogState,
     index: usize,
     max_unpacked_bytes: u64,
 ) -> Result<Option<OffsetAndTimestamp>, StorageError> {
     let segment = &state.segments[index];
+    // The offset index gives a file position at or before the first batch that counts.
     let start = segment.position_before(state.log_start.max(segment.base_offset))?;
     let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
-    // The log may start inside the first batch, so only the headers of the others give their highest timestamp.
-    // `first` and `highest` are the position and the size of a batch.
+    // The log may start inside the first batch, whose header may then have the timestamp of a deleted record. So that
+    // batch is always read, and `highest` is chosen among the others. Both have the position and the size of a batch.
     let mut first = None;
     let mut highest = None;
     let mut highest_timestamp = NO_TIMESTAMP;
     loop {
         match headers.next().map_err(|error| segment.failed("read", error))? {
+            // These batches have no record that counts: they are before the log start, or compaction has emptied them.
             Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
             Step::Batch(position, header) if first.is_none() => first = Some((position, header.size() as u64)),
             Step::Batch(position, header) if header.max_timestamp() > highest_timestamp => {
@@ -188,10 +193,12 @@ fn visit_batch(
     mut visit: impl FnMut(OffsetAndTimestamp) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
     let mut batches = WholeBatches::new(segment.file()?, position, position + size);
+    // The callers have just read a valid header at this position, so the step is expected to be a batch.
     let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? else {
         return Ok(());
     };
 
+    // `for_stored` derives a limit from the compressed size, and the lower of the two limits applies.
     let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
     // A message of format 0 or 1 is converted to a batch of format 2.
     let upgraded = batch.upgraded(limit)?;

@@ -21,6 +21,7 @@ use crate::segment::{Headers, Segment, Step};
 /// differ from the next batch's base offset.
 fn end_before(segment: &Segment, position: u64) -> Result<Offset, StorageError> {
     let Some(last) = position.checked_sub(1) else { return Ok(segment.base_offset) };
+    // The scan starts at an indexed batch at or before the last byte.
     let mut headers = Headers::new(segment.file()?, segment.indexed_position(last)?, position);
     let mut end = segment.base_offset;
     while let Step::Batch(_, header) = headers.next().map_err(|error| segment.failed("read", error))? {
@@ -50,6 +51,7 @@ impl Log {
         if self.segment_count() == 0 && offset >= self.log_end_offset() {
             // A log without records has no directory, and gets none here.
             let log_end = self.log_end_offset();
+            // The closure returns a result, and whether it has changed the leader epochs.
             self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
             return Ok(Truncated { log_end, changed: false });
         }
@@ -82,6 +84,7 @@ impl Log {
         mut visit: impl FnMut(Offset, FileSlice) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let state = self.state.load();
+        // `floor` is the index of the segment that holds the offset, or `None` if the offset is before all segments.
         for (index, segment) in state.segments.iter().enumerate().skip(state.floor(offset).unwrap_or(0)) {
             let size = state.size_of(index);
             let (position, first) = match find_batch(segment, offset, size) {
@@ -118,26 +121,33 @@ impl Log {
     }
 
     /// Truncates the segment that holds this offset, and removes the later ones. Returns the new log end offset.
+    /// `open` is the writer's state, with the active segment and the producers, whose lock the caller holds.
     fn truncate_segments(&self, open: &mut OpenLog, offset: Offset) -> Result<Offset, StorageError> {
         let state = self.state.load();
+        // `floor` finds the last segment that starts at or before the offset. The caller has checked that one exists.
         let Some(index) = state.floor(offset) else { return Ok(state.end.offset) };
         let segment = state.segments[index].clone();
         let size = state.size_of(index);
+        // The cut is before the first batch that reaches the offset, or at the segment's end if there is none.
         let position = find_batch(&segment, offset, size)?.map_or(size, |(position, _)| position);
         let log_end = end_before(&segment, position)?;
 
-        // No fsync may run while the durable offsets are lowered. Withdraw all of the log's entries from the
-        // directory's journal, so that a replay after a crash cannot bring truncated batches back.
+        // No fsync may run while the durable offsets are lowered. The directory's journal has copies of recent batches,
+        // which a start after a crash replays. All of this log's entries are withdrawn (`Offset::MAX`), so that the
+        // replay cannot bring truncated batches back.
         let sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(Offset::MAX)?;
         self.lower_durable_offsets(log_end);
-        // Publish first, then remove the files, newest first, so that an interruption leaves a valid log.
+        // Readers get the shortened state first. The files are then removed, newest first, so that an interruption
+        // leaves a valid log.
         self.publish(|state, _| {
             state.segments = state.segments[..=index].to_vec().into();
             state.end =
                 Mark { offset: log_end, location: Some(FilePosition { segment: segment.base_offset, position }) };
             state.log_start = state.log_start.min(log_end);
+            // This empties the cache of the last writes, from which readers at the log end are served.
             state.tail = Tail::at(log_end, position);
+            // The high watermark cannot stay above the log end. A lower one keeps its offset, without a file position.
             state.high_watermark = if state.high_watermark.offset >= log_end {
                 state.end
             } else {
@@ -180,6 +190,7 @@ impl Log {
         // The counter lets work outside the writer's lock detect the truncation.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
+        // `journaled.end` is the offset before which the directory's journal has made the records durable.
         self.journaled.end.fetch_min(log_end - 1, Ordering::AcqRel);
         // The checkpoint file keeps the old recovery point for now, and `max_recovery_point` remembers it.
         let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);

@@ -43,8 +43,10 @@ impl Files {
     }
 }
 
-/// The index entries and aborted transactions of a segment before this offset. The indexes are empty if they do not
-/// point to a batch.
+/// Recovery scans the log's batches from the offset `from` on, because they may not have been fsynced. This returns
+/// the segment's index entries and aborted transactions before that offset, and the position at which the scan starts.
+/// If the entry for that position does not point to its batch, no index entry is trusted, and the scan starts at the
+/// beginning of the segment.
 pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, StorageError> {
     // The scan starts in an earlier segment, so nothing of this one is trusted.
     if from < segment.base_offset {
@@ -52,7 +54,9 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     }
     segment.load_index()?;
     let relative = from - segment.base_offset;
+    // The index has just been loaded, so `with_index` runs the closure.
     let mut trusted = segment.with_index(|index| trusted_index(index, relative)).unwrap_or_default();
+    // `Headers` reads the batch headers from this position on. `Step::Broken` means invalid bytes.
     let mut headers = Headers::new(segment.file()?, trusted.start, segment.size());
     let mut next = || headers.next().map_err(|error| segment.failed("read", error));
     let leads_to_a_batch = match next()? {
@@ -76,9 +80,11 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
         trusted = Trusted::default();
     }
 
-    // The entries that end before `from` were fsynced, so only a later entry can be incomplete.
+    // The entries of the transaction index that end before `from` were fsynced, so only a later one can be incomplete.
+    // So even from an invalid file, the entries that can be decoded are used.
     let (aborted, is_file_valid) = segment.readable_aborted()?;
     trusted.aborted = aborted.iter().copied().filter(|transaction| transaction.last_offset < from).collect();
+    // `files` lets the caller skip rewriting index files that are already right, which an invalid one is not.
     if !is_file_valid {
         trusted.files = None;
     } else if let Some(files) = &mut trusted.files {
@@ -98,6 +104,7 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     }
 
     let is_before = |entry: &OffsetEntry| i64::from(entry.relative_offset) < relative;
+    // `intact` means that the files had only valid entries when they were loaded. The caller fills in `aborted`.
     let files = index.intact.then(|| Files {
         offsets: index.offsets.clone(),
         times: index.times.clone(),
@@ -107,8 +114,8 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let start = index.offsets.pop();
     index.times.retain(|entry| i64::from(entry.relative_offset) < relative);
     index.largest = index.times.last().copied();
-    // The scan recreates the last entry from the batch that it points to. A count above any index interval forces
-    // that, and half of the maximum cannot overflow.
+    // The scan recreates the last entry from the batch that it points to. `unindexed`, the bytes since the last entry,
+    // forces that if it exceeds any index interval, and half of the maximum cannot overflow.
     index.unindexed = if start.is_some() { u64::MAX / 2 } else { 0 };
     let start_offset = start.map(|entry| i64::from(entry.relative_offset));
     let start = start.map_or(0, |entry| u64::from(entry.position));

@@ -19,8 +19,7 @@ use crate::producers::Producers;
 use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
 /// Rebuilds the indexes that differ from their checksums, before recovery relies on their entries below the recovery
-/// point. `files` is the directory's listing, sorted by name.
-/// `synced` is the recovery point.
+/// point, which is `synced`. `files` is the directory's listing, sorted by name.
 pub(super) fn repair_txn_indexes(
     dir: &PartitionDirectory,
     files: &[Entry],
@@ -61,23 +60,27 @@ impl Log {
     /// Does the work of `check_txn_index`. The caller holds the maintenance lock, which keeps compaction and moves out.
     pub(super) fn restore_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
         let (state, truncations) = {
-            // A truncation increments `truncations` and publishes the shorter log under this lock.
+            // `state` is a snapshot of the log's segments and its end. A truncation increments `truncations` and
+            // publishes the shorter log under this lock, so the two values are consistent.
             let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
 
+        // `floor` finds the segment that holds the offset. It is `None` for an offset before the first segment.
         let Some(index) = state.floor(offset) else { return Ok(false) };
         let segment = &state.segments[index];
         let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
-        // Applies the whole segment to a replay, and fails at any corruption.
+        // A replay derives the aborted transactions from the batches, starting with the transactions that are open at
+        // the segment's start. This applies the whole segment to one, and fails at any corruption.
         let walked =
             |mut replay: AbortReplay| walk(&mut replay, segment, state.size_of(index), end)?.1.map_or(Ok(replay), Err);
         let start = replay_at(&self.dir, segment)?;
         let has_start = start.is_some();
         let mut replay = walked(start.unwrap_or_default())?;
 
-        // The index must equal the replay only if the open transactions at the start are known, and compaction has not
-        // reached the segment. Otherwise it must only cover the same aborted records.
+        // The index must equal the replay only if the open transactions at the start are known, and the segment still
+        // has all its batches. Below the offset `known`, compaction, mirroring or a rebuild from the object store has
+        // left gaps. Otherwise the index must only cover the same aborted records, which `allows` checks.
         let is_exact = has_start && self.gap_limits()?.known <= segment.base_offset;
         let content = segment.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         let fits = txn_index::decode(&content, segment.base_offset).is_ok_and(|mut found| {
@@ -94,6 +97,8 @@ impl Log {
         if !has_start {
             replay = walked(replay_before(&self.dir, &state.segments[..=index])?)?;
         }
+        // The writer's lock keeps appends out. The replay is void if the segment has been removed or the log truncated
+        // meanwhile.
         self.with_writer(|_| {
             let is_current =
                 self.state.peek(|latest| latest.segments.iter().any(|current| Arc::ptr_eq(current, segment)));
@@ -102,7 +107,8 @@ impl Log {
             }
 
             let mut entries = replay.entries();
-            // Keep the entries of the markers that were appended since the replay.
+            // Keep the entries of the markers that were appended since the replay. `readable_aborted` returns the
+            // entries that can be decoded from the old index, and a flag that is not needed.
             let appended = end..self.segment_range(segment.base_offset).map_or(end, |range| range.end);
             entries.extend(segment.readable_aborted()?.0.iter().filter(|entry| appended.contains(&entry.last_offset)));
             report(&self.dir, segment);
@@ -124,6 +130,7 @@ fn replay_at(dir: &PartitionDirectory, segment: &Segment) -> Result<Option<Abort
     }
 
     let content = dir.read_if_exists(&segment.name(names::SNAPSHOT))?;
+    // `usize::MAX` lifts the limit on the number of producers. A corrupt snapshot counts as a missing one.
     let producers =
         content.and_then(|content| Producers::from_snapshot(&content, segment.base_offset, usize::MAX).ok());
     Ok(producers.map(|producers| AbortReplay::new(producers.open_transactions())))

@@ -13,7 +13,8 @@ impl Log {
     /// has reached and, if a batch with records is there, the largest timestamp of that batch.
     ///
     /// The search ends without a timestamp at the high watermark, when it has skipped `max_skipped` batches, and at
-    /// once if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`.
+    /// once if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`, so that a caller
+    /// can limit several searches together.
     pub fn first_unread(
         &self,
         from: Offset,
@@ -27,6 +28,8 @@ impl Log {
         }
 
         let mut offset = from;
+        // `floor` gives the index of the segment that contains `from`. `find_batch` finds the first batch that ends at
+        // or after `offset`, so `None` means that the segment has no such batch.
         for (index, segment) in state.segments.iter().enumerate().skip(state.floor(from).unwrap_or(0)) {
             let size = state.size_of(index);
             let Some((position, _)) = find_batch(segment, offset, size)? else { continue };
@@ -37,7 +40,8 @@ impl Log {
                     Step::End => break,
                     Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
                 };
-                // Record formats 0 and 1 have no transactions, and their headers may lack the first offset.
+                // Record formats 0 and 1 have no transactions, so nothing is skipped. Their headers may lack the first
+                // offset, so the offset reached so far is returned.
                 if header.is_legacy() {
                     return Ok((offset, Some(header.max_timestamp())));
                 }
@@ -47,7 +51,8 @@ impl Log {
                 }
 
                 let has_records = !header.is_control() && header.count() > 0;
-                // `aborted` lists the aborted transactions that span this offset, each with its producer id.
+                // `aborted` lists the aborted transactions that span this offset of the segment `index`, by producer
+                // id.
                 let is_aborted = has_records
                     && header.is_transactional()
                     && state

@@ -93,6 +93,7 @@ pub(super) fn remove_marker_file(dir: &PartitionDirectory, offset: Offset) -> Re
 }
 
 /// After recovery, fsyncs the segments that an earlier process left unsynced, and removes their markers.
+/// `segments` are the log's, in the order of their base offsets.
 pub(super) fn sync_marked_segments(
     dir: &PartitionDirectory,
     segments: &[Arc<Segment>],
@@ -103,7 +104,7 @@ pub(super) fn sync_marked_segments(
     }
 
     for &offset in unsynced_markers {
-        // The index of the segment before the marker.
+        // A marker stands for the segment before its offset, so that one is fsynced, if the log still has it.
         let before = segments.partition_point(|segment| segment.base_offset < offset).checked_sub(1);
         before.map_or(Ok(()), |index| segments[index].sync())?;
         dir.remove(&marker_name(offset))?;

@@ -26,8 +26,8 @@ pub(super) const MAGIC_AT: usize = 16;
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gaps {
-    /// Those are the offsets below which compaction or another cause may have left gaps.
-    /// A gap counts as lost records, unless it is within the log's gap limits.
+    /// A gap counts as lost records, unless it is within the log's gap limits. Those are the offsets below which
+    /// compaction or another cause may have left gaps.
     Allowed,
     /// Every gap counts as lost records.
     Rejected,
@@ -148,8 +148,9 @@ impl Log {
         Ok(Located { verified, state, index, position, end_position })
     }
 
-    /// Checks the batches of the segment that holds the start of the range, and copies the intact ones into `records`
-    /// if that is given. Fails with `OffsetOutOfRange` if the log lacks that offset, or is truncated meanwhile.
+    /// Checks about `max_bytes` of batches in the segment that holds the start of the range, and copies the intact ones
+    /// into `records` if that is given. Corruption and read errors are reported in the result. It fails with
+    /// `OffsetOutOfRange` if the log lacks that offset, or is truncated meanwhile.
     fn walk(
         &self,
         range: Range<Offset>,
@@ -157,6 +158,7 @@ impl Log {
         gaps: Gaps,
         records: Option<&mut Vec<u8>>,
     ) -> Result<Located<Checked>, StorageError> {
+        // This fails if the log directory is offline.
         self.dir.check()?;
         let (state, truncations) = {
             // A truncation increments `truncations` and publishes the shorter log under this lock.
@@ -168,6 +170,7 @@ impl Log {
         let log_start = state.log_start;
         let log_end = state.end.offset;
         let out_of_range = StorageError::OffsetOutOfRange { offset, log_start, log_end };
+        // `floor` gives the index of the segment that has the offset, or `None` if the offset precedes all segments.
         let Some(index) = state.floor(offset).filter(|_| offset < log_end.min(range.end)) else {
             return Err(out_of_range);
         };
@@ -176,6 +179,7 @@ impl Log {
         let size = state.size_of(index);
         let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
         let until = range.end.min(limit);
+        // `file_to_send` gives a handle that may stay open for long, as for a fetch response.
         let file = match segment.file_to_send() {
             Ok(file) => file,
             // The file is missing, so the segment has none of its records.
@@ -187,6 +191,8 @@ impl Log {
             Err(error) => return Err(error),
         };
 
+        // `limits.known` is the offset below which gaps have a known cause, such as compaction. `largest_timestamp` is
+        // the last entry of the time index, with its offset.
         let limits = self.gap_limits()?;
         let mut walk = Walk {
             state: &state,
@@ -298,6 +304,8 @@ impl Walk<'_> {
 
             // Without a further batch, the next segment's base offset takes its place.
             let base = header.map_or(self.limit, |header| header.base_offset());
+            // `judge` takes the offset before which the gap ends. A gap below the log start or the gap limits is no
+            // loss.
             let is_lost = |limits: GapLimits| limits.judge(base, self.state.log_start) == GapVerdict::Lost;
             // A compressed message of format 0 or 1 stores only its last offset.
             let is_lost_gap = self.gap_limits.is_none_or(is_lost) && !header.is_some_and(|header| header.is_legacy());
@@ -391,8 +399,8 @@ impl Walk<'_> {
             return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
         }
 
-        // Also read the next header, which the neighbour check needs. A canary is a deliberate bug that only tests
-        // enable.
+        // Also read the next header, which the neighbour check needs. `canary::planted` is true only in tests that
+        // enable this deliberate bug.
         let batch = BatchView::parse_stored(self.window.at(position, header.size() + HEADER_LENGTH)?);
         let checked =
             batch.and_then(|batch| if canary::planted("scan-skips-crc") { Ok(()) } else { batch.check_crc() });

@@ -141,6 +141,7 @@ impl Log {
         let (open, options) = self.opened_for(writer, Origin::Replication)?;
         if !open.queue.is_empty() {
             self.write_queue(open, options);
+            // This fails if the log directory is offline.
             self.dir.check()?;
         }
         Ok((open, options))
@@ -202,7 +203,7 @@ impl Log {
     }
 
     /// Loads what appends need: the epochs, the active segment with its indexes, and the producer state. A log that was
-    /// closed as idle takes that state from `idle`.
+    /// closed as idle takes its producer state from `idle`. A log without segments gets its first one.
     fn open_now(&self, idle: &mut Option<Box<IdleState>>) -> Result<OpenLog, StorageError> {
         let state = self.state.load();
         let max_producers = self.options.load().max_producers;
@@ -210,7 +211,8 @@ impl Log {
         self.with_epochs(|_| ())?;
         let Some(segment) = state.active() else { return self.create_files(state.end.offset, max_producers) };
 
-        // The marker file records below which offsets the log may have gaps.
+        // The name of an empty marker file records below which offsets the log may have gaps. Any other gap counts as
+        // corruption. This creates the file if it is missing.
         self.create_gap_marker()?;
         segment.load_index()?;
         let active = self.open_active(segment.clone(), state.size_of(state.segments.len() - 1))?;
@@ -219,14 +221,15 @@ impl Log {
             Some(kept) => *kept,
             None => IdleState { producers: load_producers(&self.dir, &state, max_producers)?, counted: None },
         };
-        // A log that was only loaded knows just its first open transaction. The producer state has all of them.
+        // Until its producer state is loaded, a log knows only its first open transaction. `publish` changes the state
+        // that readers see. It gets the first offsets of all open transactions, which limit the last stable offset.
         self.publish(|_, transactions| {
             transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
         });
         Ok(OpenLog { active, producers, queue: WriteQueue::default(), counted })
     }
 
-    /// Creates the partition directory and the first segment.
+    /// Creates the partition directory with its `partition.metadata`, which has the topic id, and the first segment.
     fn create_files(&self, base_offset: Offset, max_producers: usize) -> Result<OpenLog, StorageError> {
         self.dir.create_with_identity(self.topic_id())?;
         self.create_gap_marker()?;
@@ -310,6 +313,7 @@ impl Active {
     }
 
     /// Makes `segment` the active segment after it was truncated to `size`, which also freed its preallocated blocks.
+    /// It keeps `first_timestamp`, which the caller must already have set for that segment.
     pub(super) fn reset_after_truncation(
         &mut self,
         segment: Arc<Segment>,

@@ -173,6 +173,7 @@ impl ProducerEntry {
     }
 
     /// Applies a validated batch, at the offsets in its header.
+    /// Returns whether it starts a transaction. A batch that is not transactional is rejected while one is open.
     pub(super) fn append(&mut self, producer_id: i64, batch: &Header, origin: Origin) -> Result<Applied, StorageError> {
         // A replica must accept whatever its leader has appended.
         if self.transaction_start.is_some() && !batch.is_transactional() && origin != Origin::Replication {
@@ -189,7 +190,8 @@ impl ProducerEntry {
         Ok(Applied::Plain)
     }
 
-    /// Applies a validated marker. A marker without an open transaction has no effect on readers.
+    /// Applies a validated COMMIT or ABORT marker, which is the only record of `batch`. Returns the transaction that it
+    /// ends, or `Plain` if none is open: such a marker has no effect on readers.
     pub(super) fn end_transaction(
         &mut self,
         producer_id: i64,
@@ -197,6 +199,7 @@ impl ProducerEntry {
         marker: &EndTransactionMarker,
         timestamp: TimestampMs,
     ) -> Applied {
+        // A marker can have a higher epoch than the producer's batches, which fences that instance of the producer.
         self.enter_epoch(batch.producer_epoch());
         self.coordinator_epoch = marker.coordinator_epoch;
         self.last_timestamp = timestamp;

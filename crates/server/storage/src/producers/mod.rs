@@ -277,9 +277,11 @@ impl Producers {
         Some(verification.guard)
     }
 
-    /// Validates and applies a batch that is about to be appended at its offsets. The caller undoes this if the write
-    /// fails.
-    /// `marker` is the batch's transaction marker with its timestamp, if it has one.
+    /// Validates a batch that is about to be appended at its offsets, and applies it to its producer's entry. It does
+    /// not move `end`. If the write fails, the caller passes the returned `Undo` to `undo`.
+    ///
+    /// `marker` is the batch's transaction marker with its timestamp, if it has one. `origin` decides what is checked:
+    /// everything for a client's batch, and no sequence numbers for a coordinator's or a replicated one.
     pub(crate) fn apply(
         &mut self,
         batch: &Header,
@@ -291,7 +293,8 @@ impl Producers {
             // Forget all producers without an open transaction. A failed write does not undo this: no producer can
             // write before the marker is in the log.
             self.entries.retain(|_, entry| entry.transaction_start.is_some());
-            // The reset marker creates no entry of its own.
+            // The reset marker creates no entry of its own. If its id has an open transaction, it also ends that below,
+            // like any marker.
             if !self.entries.contains_key(&producer_id) {
                 return Ok((Applied::Plain, Undo { producer_id, before: None }));
             }
@@ -305,7 +308,8 @@ impl Producers {
                 sequence::check_marker(&entry, batch, &marker, origin)?;
                 entry.end_transaction(producer_id, batch, &marker, timestamp)
             }
-            // Compaction has removed the marker. The empty batch keeps the producer's epoch, and starts no transaction.
+            // Compaction has removed the marker from this control batch. The empty batch still shows the producer's
+            // epoch, and starts no transaction. `last_use` orders the producers for `evict_idle`.
             None if batch.is_control() => {
                 entry.enter_epoch(entry.epoch.max(batch.producer_epoch()));
                 entry.last_timestamp = entry.last_timestamp.max(batch.max_timestamp());
@@ -313,6 +317,8 @@ impl Producers {
                 Applied::Plain
             }
             None => {
+                // A pending verification knows the sequence number of the earliest waiting batch, which must come
+                // first.
                 let verification = self.verifications.get(&producer_id);
                 sequence::check_batch(&entry, verification, batch, origin)?;
                 entry.append(producer_id, batch, origin)?
@@ -334,7 +340,7 @@ impl Producers {
             before.as_ref().and_then(|before| before.transaction_start),
             transaction_start,
         );
-        // A guard is valid only for the first batch of a transaction.
+        // A `VerificationGuard` is valid only for the first batch of a transaction.
         if batch.is_transactional() {
             self.verifications.remove(&producer_id);
         }
@@ -365,8 +371,8 @@ impl Producers {
         );
     }
 
-    /// Removes the producers that have been idle since `expired_before` and have no open transaction. Idle time is
-    /// measured between calls.
+    /// Removes the producers that have been idle since `expired_before` and have no open transaction. A producer's idle
+    /// time starts at the first call after its last write, because record timestamps can be arbitrarily old.
     pub(crate) fn expire(&mut self, now: TimestampMs, expired_before: TimestampMs) {
         self.entries.retain(|_, entry| !entry.has_expired(now, expired_before));
         self.verifications.retain(|_, verification| verification.since > expired_before);
@@ -391,6 +397,7 @@ impl Producers {
     /// Evicts the tenth of the producers that have been idle longest.
     /// Producers with an open transaction are never evicted.
     fn evict_idle(&mut self) {
+        // `last_use` is the offset of a producer's last write, so the lowest has been idle longest.
         let mut idle: Vec<(Offset, i64)> = self
             .entries
             .iter()

@@ -11,8 +11,9 @@ use super::entry::ProducerEntry;
 use crate::error::StorageError;
 use crate::log::Origin;
 
-/// Checks the producer epoch and the sequence number of a batch of records. `verification` is the pending check with
-/// the coordinator that the producer's transaction includes this partition.
+/// Checks the producer epoch and the sequence number of a batch. Retries are detected earlier. `entry` is the
+/// producer's state in this log, and has `NO_PRODUCER_EPOCH` if the producer is unknown. `verification` is the pending
+/// check with the coordinator that the producer's transaction includes this partition.
 pub(super) fn check_batch(
     entry: &ProducerEntry,
     verification: Option<&Verification>,
@@ -33,10 +34,12 @@ pub(super) fn check_batch(
     let sequence = batch.base_sequence();
     let out_of_order = |last_sequence| Err(StorageError::OutOfOrderSequence { producer_id, sequence, last_sequence });
     if let Some(verification) = verification {
-        // The first batch of the transaction is still in flight, and a later one must not be appended before it.
         let unknown = entry.batches().is_empty() && entry.epoch == NO_PRODUCER_EPOCH;
-        // A producer that gets a new epoch with each transaction starts each one at sequence number 0.
+        // A producer that gets a new epoch with each transaction (`supports_epoch_bump`, KIP-890) starts each one at
+        // sequence number 0, so this can be checked even for an unknown producer.
         let must_start_at_zero = verification.supports_epoch_bump && unknown && sequence != 0;
+        // `lowest_sequence` is that of the first batch that waits for the verification. A later batch must not be
+        // appended before it.
         if must_start_at_zero || (epoch == verification.epoch && sequence > verification.lowest_sequence) {
             return out_of_order(verification.lowest_sequence);
         }
@@ -49,6 +52,7 @@ pub(super) fn check_batch(
     if epoch != entry.epoch {
         return if sequence == 0 { Ok(()) } else { out_of_order(-1) };
     }
+    // This is -1 if no batch of the epoch is known, so the batch must then start at 0.
     let last = entry.last_sequence();
     // Sequence numbers wrap around to 0 after `i32::MAX`.
     let follows = i64::from(sequence) == i64::from(last) + 1 || (sequence == 0 && last == i32::MAX);

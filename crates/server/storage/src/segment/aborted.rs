@@ -17,6 +17,7 @@ impl Segment {
             return Ok(aborted.clone());
         }
         let mut parts = self.parts.write();
+        // A deleted segment's files have the suffix `.deleted`. The lock keeps the name valid during the read.
         let name = parts.name(self.base_offset, names::TXN_INDEX);
         let content = self.dir.read_if_exists(&name)?.unwrap_or_default();
         let aborted: Arc<Vec<_>> = txn_index::decode(&content, self.base_offset)
@@ -45,6 +46,7 @@ impl Segment {
         if aborted.is_empty() {
             self.dir.remove(&name)?;
         } else {
+            // `true` makes the atomic replacement durable.
             self.dir.write(&name, &txn_index::encode(&aborted), true)?;
         }
         // The stored checksum describes the old file.
@@ -73,8 +75,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Appends an entry to the file. Returns true if the disk was full.
-    /// `known` is the number of entries that the file already has.
+    /// Appends an entry to the file. `known` is the number of entries that the file already has. Returns true if the
+    /// disk was full.
     fn append_aborted(&self, known: usize, transaction: AbortedTransaction) -> Result<bool, StorageError> {
         let name = self.name(names::TXN_INDEX);
         let mut entry = Vec::with_capacity(txn_index::ENTRY_LENGTH);
@@ -84,7 +86,8 @@ impl Segment {
         let mode = if known == 0 { Open::Create } else { Open::ReadWrite };
         let written = self.dir.open(&name, mode).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
-            // On a full disk, this releases the log directory's reserve file and tries again.
+            // On a full disk, this deletes the log directory's reserve file, which only holds space for such writes,
+            // and tries again.
             self.dir.with_reserve_retry(write).map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))
         });
         match written {
@@ -102,6 +105,7 @@ impl Segment {
             return Ok(());
         }
         let Some(aborted) = &parts.aborted else { return Ok(()) };
+        // `true` makes the atomic replacement durable.
         self.dir.write(&self.name(names::TXN_INDEX), &txn_index::encode(aborted), true)?;
         parts.aborted_unwritten = false;
         Ok(())

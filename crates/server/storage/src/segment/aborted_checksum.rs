@@ -17,7 +17,7 @@ fn line(content: &[u8]) -> String {
 }
 
 impl Segment {
-    /// Returns true if `.txnindex` starts with the bytes that the checksum describes, or if there is no checksum.
+    /// Returns true if `.txnindex` starts with the bytes that the checksum describes, or if no checksum is readable.
     pub(crate) fn aborted_match_checksum(&self) -> Result<bool, StorageError> {
         let stored = self.dir.read_if_exists(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
         let stored = String::from_utf8_lossy(&stored);
@@ -48,9 +48,12 @@ impl Segment {
         Ok(if is_valid && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::default() })
     }
 
-    /// Stores the checksum of these flushed entries, unless the index has been modified other than by appending.
+    /// Stores the checksum of these flushed entries of `.txnindex`, unless that file has been modified other than by
+    /// appending.
     pub(super) fn write_aborted_checksum(&self, flushed: &[AbortedTransaction]) -> Result<(), StorageError> {
-        // The segment still exists, its file has all entries, and those start with the flushed ones.
+        // The segment still exists, its file has all entries, and those start with the flushed ones. `parts` is the
+        // segment's mutable state. Its `aborted` is `None` unless the entries are loaded, and `aborted_unwritten` means
+        // that a full disk has kept some out of the file.
         let is_current = || {
             let parts = self.parts.read();
             !parts.deleted
@@ -60,11 +63,12 @@ impl Segment {
         if flushed.is_empty() || !is_current() {
             return Ok(());
         }
-        // Writers share the name of the temporary file.
+        // `write` replaces the file through a temporary one, whose name all writers share, so they must take turns.
         let _writing = self.index_files.lock();
         let name = self.name(names::TXN_CHECKSUM);
         let durably = false;
         match self.dir.write(&name, line(&txn_index::encode(flushed)).as_bytes(), durably) {
+            // A full disk is no failure, because a missing or outdated checksum does no harm.
             Err(error) if error.is_full() => Ok(()),
             // The write does not block appends or truncations, so the index may have been truncated meanwhile.
             Ok(()) if !is_current() => self.dir.remove(&name),

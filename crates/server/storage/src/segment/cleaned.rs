@@ -108,7 +108,8 @@ impl CleanedSegment {
         written.map_err(|error| self.dir.failed("write", &path(), error))
     }
 
-    /// Writes the remaining batches and the index files, and fsyncs all files.
+    /// Writes the remaining batches and the index files, and fsyncs all files. `aborted` has the entries of the
+    /// transaction index. The files keep their suffix.
     pub(crate) fn finish(mut self, aborted: Vec<AbortedTransaction>) -> Result<FinishedSegment, StorageError> {
         self.flush()?;
         // The time index must end with the segment's largest timestamp.

@@ -56,10 +56,11 @@ pub(crate) struct Health {
     /// The write-ahead log that makes many logs durable with one fsync.
     pub(crate) journal: Journal,
     has_padding: AtomicBool,
-    /// They hold records that no partition uses, such as copies of truncated ones.
-    /// The number of stray directories that were created.
+    /// The number of stray directories that were created. They hold records that no partition uses, such as copies of
+    /// truncated ones.
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
+    /// Predicts whether the next write will block on the disk.
     pub(crate) slowness: Slowness,
     /// A [`SpaceLevel`].
     space_level: AtomicU8,
@@ -82,8 +83,8 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
-    /// Padding is zeros after a busy log's last batch, which must be trimmed once the log is quiet.
-    /// Records that a log of the directory has padding.
+    /// Records that a log of the directory has padding: zeros after a busy log's last batch, which must be trimmed once
+    /// the log is quiet.
     pub(crate) fn set_padding_flag(&self) {
         self.has_padding.store(true, Ordering::Release);
     }
@@ -181,8 +182,11 @@ impl Health {
         }
     }
 
-    /// Deletes the reserve file. Returns true if it was released since the caller read `known`, so a retry may succeed.
+    /// Deletes the reserve file, if it is still registered. `known` is the number of releases that the caller read
+    /// before its operation failed. Returns true if this or another thread has released the file since, so a retry may
+    /// succeed.
     fn release_reserve(&self, known: usize) -> bool {
+        // The lock is held during the deletion, so that another thread does not retry before the space is free.
         let mut reserve = self.reserve.lock();
         if let Some((disk, path)) = reserve.take() {
             // Set the level first, so that other writers do not take the freed space.

@@ -24,6 +24,7 @@ impl Segment {
 
     /// Appends the unwritten entries of one index to its file. `select` returns that index's entries in memory, the
     /// number of earlier ones that are only in the file, and the number of those in memory that are written.
+    /// `kind` is the suffix of the file's name.
     fn append_entries<E: IndexEntry>(
         &self,
         kind: &str,
@@ -40,14 +41,15 @@ impl Segment {
         let mut has_changed = !bytes.is_empty();
         // On a full disk, this releases the log directory's reserve file and tries again.
         let written = self.dir.with_reserve_retry(|| {
-            // Truncate only if needed, because ext4 immediately flushes a file that was truncated to zero.
+            // The file must end after the entries that count as written, but a failed attempt can have left more. The
+            // length is set only if it differs, because ext4 immediately flushes a file that was truncated to zero.
             if file.len()? != position {
                 has_changed = true;
                 file.set_len(position)?;
             }
             file.write_all_at(&[IoSlice::new(&bytes)], position)
         });
-        // Even a failed write may have changed the file.
+        // The flag says that the index files need an fsync. Even a failed write may have changed the file.
         self.parts.write().indexes_unsynced |= has_changed;
         written.map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
         // Mark the encoded entries as written. Appends may have added more meanwhile.

@@ -25,10 +25,14 @@ pub(crate) struct MemoryIndex {
 }
 
 impl MemoryIndex {
-    /// Indexes a batch. Adds entries once more than `interval` bytes follow the last ones.
-    /// `base_offset` is that of the segment, and `position` is where the batch starts in its file.
+    /// Takes note of an appended batch. The indexes are sparse: the batch gets an offset entry only if more than
+    /// `interval` bytes (`index.interval.bytes`) lie between the last indexed batch's start and its own. The time index
+    /// then gets the highest timestamp so far, if that is new. `base_offset` is that of the segment, and `position` is
+    /// where the batch starts in its file.
     #[inline]
     pub(crate) fn add(&mut self, base_offset: Offset, position: u64, batch: &Header, interval: u32) {
+        // In Kafka's index format, an entry has the batch's last offset relative to the segment, and a position, each
+        // in 32 bits. A segment rolls before either would overflow.
         let relative_offset = (batch.last_offset() - base_offset) as u32;
         let timestamp = batch.max_timestamp();
         if timestamp > self.largest.map_or(NO_TIMESTAMP, |largest| largest.timestamp) {

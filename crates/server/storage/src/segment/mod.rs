@@ -220,7 +220,8 @@ impl Segment {
         StorageError::Corrupt { path: self.dir.file(&self.name(names::LOG)), position, reason }
     }
 
-    /// Loads the indexes into memory, which makes this segment writable.
+    /// Loads the offset index and the time index into memory, which makes this segment writable: an append adds its
+    /// entries there. A missing file counts as empty.
     pub(crate) fn load_index(&self) -> Result<(), StorageError> {
         let mut parts = self.parts.write();
         if parts.index.is_some() {
@@ -233,13 +234,16 @@ impl Segment {
         let size = self.size();
         let offset_bytes = read(names::OFFSET_INDEX)?;
         let time_bytes = read(names::TIME_INDEX)?;
-        // Decoding stops at the first entry that is out of order. The files are intact if no bytes were dropped.
+        // Decoding stops at the first entry that is out of order, and entries that point beyond the batches are
+        // dropped too. The files are intact if no bytes were dropped, and recovery trusts them only then.
         let mut offsets: Vec<OffsetEntry> = index::decode(&offset_bytes);
         offsets.retain(|entry| u64::from(entry.position) < size);
         let times: Vec<TimeEntry> = index::decode(&time_bytes);
         let intact = offsets.len() * OffsetEntry::LENGTH == offset_bytes.len()
             && times.len() * TimeEntry::LENGTH == time_bytes.len();
 
+        // The index is sparse, and the bytes since its last entry decide when the next one is due. The `_written`
+        // counts are the entries that the files already have, so that only later ones are appended.
         let unindexed = size - offsets.last().map_or(0, |entry| u64::from(entry.position));
         let offsets_written = offsets.len();
         let times_written = times.len();
@@ -448,6 +452,7 @@ impl Segment {
         // Keep the aborted transactions until the truncation of their batches is durable. Recovery trusts the index
         // below the recovery point.
         if kept < aborted.len() {
+            // The checksum file covers the entries of the transaction index, so it would not match the shorter one.
             self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
             self.sync()?;
         }
@@ -544,6 +549,7 @@ impl Segment {
             // Take the entries before the fsync, so that the checksum covers only flushed ones. A failure restores the
             // flag.
             let flushed = self.unsynced_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
+            // Entries that a full disk has kept out of the file are written first.
             let synced = self.write_missing_aborted().and_then(|()| self.dir.sync_file(&self.name(names::TXN_INDEX)));
             synced.inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
             self.write_aborted_checksum(&flushed)?;
@@ -554,7 +560,7 @@ impl Segment {
     /// Fsyncs the `.log` file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         match self.file() {
-            // A removed file has nothing to fsync, and is not a disk failure. Reads and the scan report it.
+            // A removed file has nothing to fsync, and is not a disk failure. Reads and the background scan report it.
             Err(StorageError::Corrupt { .. }) => Ok(()),
             file => file?.sync_data().map_err(|error| self.failed("sync", error)),
         }

@@ -19,14 +19,14 @@ use crate::names;
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct PartitionDirectory {
-    /// A `Health` is the state that all logs of a log directory share, such as whether it is offline.
     /// The health in `location` until the log moves. Appends read it without a lock.
+    /// A `Health` is the state that all logs of a log directory share, such as whether it is offline.
     first_health: Arc<Health>,
     has_moved: AtomicBool,
     pub(crate) partition: TopicPartition,
     pub(crate) disk: Disk,
-    /// That file of the log directory lets the next startup detect missing segments.
     /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
+    /// That file of the log directory lets the next startup detect missing segments.
     pub(crate) first_recorded: AtomicI64,
     /// The highest base offset that the first segment can have, unless a file is lost.
     pub(crate) max_first_segment: AtomicI64,
@@ -53,6 +53,7 @@ struct Location {
 }
 
 impl PartitionDirectory {
+    /// Does no I/O, and the directory need not exist yet. `health` is that of the log directory that contains `path`.
     pub(crate) fn new(disk: Disk, partition: TopicPartition, path: PathBuf, health: Arc<Health>) -> PartitionDirectory {
         PartitionDirectory {
             first_health: health.clone(),
@@ -309,6 +310,7 @@ impl PartitionDirectory {
     pub(crate) fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved = self.rename_as_deleted(&names::stray_directory(&self.partition, id));
+        // A change of this count makes the broker list the stray directories again.
         self.health().strays_added.fetch_add(1, Ordering::Release);
         moved
     }
@@ -342,6 +344,7 @@ impl PartitionDirectory {
             let other = other.location.read();
             (other.path.clone(), other.health.clone())
         };
+        // Each log directory counts its logs.
         health.add_log();
         let mut location = self.location.write();
         self.has_moved.store(true, Ordering::Release);

@@ -25,7 +25,7 @@ pub(crate) struct RunJournal {
     has_unrecovered_log: AtomicBool,
     /// The offset at which recovery has found a log corrupt above its recovery point.
     corrupt_batches: Mutex<Offsets>,
-    /// The offsets that recovery has found missing between the segments of a copy.
+    /// The offsets that recovery has found missing between the segments of a log copied without a clean shutdown.
     holes: Mutex<Vec<(TopicPartition, Range<Offset>)>>,
     /// `vltava-boot`, which is removed together with `vltava-run`.
     boot_file: Mutex<Option<(Disk, PathBuf)>>,
@@ -43,8 +43,10 @@ struct OpenJournal {
 }
 
 impl RunJournal {
-    /// Replaces the file. No line is appended between the call of `content` and the replacement.
+    /// Replaces the file at `path` atomically, without an fsync, and opens it for appends. `content` runs under the
+    /// file's lock, so no line is appended between its call and the replacement. A failure calls `discard`.
     pub(crate) fn replace(&self, disk: &Disk, path: PathBuf, content: impl FnOnce() -> String) -> io::Result<()> {
+        // The block releases the lock, which `discard` takes again.
         let replaced = {
             let mut open = self.open.lock();
             let content = content();

@@ -25,7 +25,7 @@ pub(crate) enum Step<T> {
     Broken(u64, String),
 }
 
-/// Reads a file in chunks, each position once.
+/// Reads a file through a buffer that holds one chunk of it.
 pub(crate) struct Window {
     file: File,
     /// The position after the last byte to read.
@@ -49,6 +49,7 @@ impl Window {
         if !is_buffered {
             let length = (self.end.saturating_sub(position)).min(wanted.max(self.chunk) as u64) as usize;
             self.bytes.resize(length, 0);
+            // This read uses `block_in_place` for bytes that are not in the page cache.
             let read = self.file.read_cooperatively_at(&mut self.bytes, position)?;
             self.bytes.truncate(read);
             self.start = position;
@@ -86,7 +87,7 @@ impl Headers {
         self.window.chunk = bytes;
     }
 
-    /// The next header.
+    /// The next header. After `End` or `Broken`, the position stays where it is.
     pub(crate) fn next(&mut self) -> io::Result<Step<Header>> {
         let position = self.position;
         let end = self.window.end;

@@ -67,7 +67,7 @@ impl Slowness {
         nanos(now) < self.watched_until.load(Ordering::Relaxed).max(self.slow_until.load(Ordering::Relaxed))
     }
 
-    /// Counts a long write that ends now.
+    /// Counts a long write that ends now. Its penalty is the time for which it keeps the directory watched or slow.
     #[cold]
     pub(crate) fn record_long_write(&self, now: Duration, duration: Duration, delay: Delay) {
         let penalty = duration.saturating_mul(PENALTY_FACTOR);

@@ -72,10 +72,12 @@ impl Content {
         }
     }
 
-    /// Persists a random subset of the pending changes, sector by sector, and discards the rest.
+    /// Persists some of the pending changes, and discards the rest. Each sector of a write and each change of length
+    /// is decided separately by `loss.keeps`, which keeps all for `Loss::Nothing`, none for `Loss::Everything`, and
+    /// each with a probability of 1/2 for `Loss::Some`.
     fn persist_partially(&mut self, random: &SeededRandom, loss: Loss) {
         // Most systems write back in order and stop at some point, but none guarantees that. So half of the partial
-        // losses have a last change that can survive, and the others consider every change.
+        // losses drop every change after a random index, and in the others any change can survive.
         let last_change =
             if loss == Loss::Some && random.one_in(2) { random.below(self.pending.len() as u64 + 1) } else { u64::MAX };
         for (number, change) in self.pending.drain(..).enumerate() {

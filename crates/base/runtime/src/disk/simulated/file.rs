@@ -36,6 +36,7 @@ impl SimulatedFile {
     }
 
     /// Writes the pieces contiguously. After a fault, or on a full disk, it writes a random prefix of them and fails.
+    /// The bytes are visible at once, and durable only after `sync_data`.
     pub(crate) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         // Field 1 is the gate with which a test blocks writes.
         self.disk.1.wait_until_open(&self.path);
@@ -47,8 +48,10 @@ impl SimulatedFile {
         let length = bytes.len();
         let description = || format!("write {} bytes at {offset} of {}", length, self.path.display());
         // `operate` numbers and traces the operation, and passes the fault that a test has scheduled for it, if any.
+        // With `SpaceNeed::Needed`, it also passes `Fault::Full` while a test has marked the disk as full.
         self.disk.operate(description, SpaceNeed::Needed, |state, fault| {
             let growth = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
+            // Without such a fault, the write still fails if the file would outgrow the free space.
             let fault = fault.or((growth > state.available()).then_some(Fault::Full));
             if fault.is_some() {
                 let done = state.random.below(bytes.len() as u64 + 1) as usize;
@@ -100,6 +103,7 @@ impl SimulatedFile {
 
     /// The id and the length, if the file was opened below `directory` and no directory entry refers to it any more.
     pub(crate) fn deleted_in(&self, directory: &Path) -> Option<(u64, u64)> {
+        // Field 0 is the disk's state.
         let is_linked = self.disk.0.lock().tree.linked_ids().any(|id| id == self.id);
         let length = self.len().ok()?;
         (self.path.starts_with(directory) && !is_linked).then_some((self.id as u64, length))

@@ -78,7 +78,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SpaceNeed {
     Needed,
-    /// An earlier write reserved the space. With delayed allocation, the operation can still fail.
+    /// An earlier write reserved the space, so `set_full` has no effect. An injected `Fault::Full` still has.
     Reserved,
     NotNeeded,
 }
@@ -134,6 +134,7 @@ impl SimulatedDisk {
 
     /// The file system on this disk.
     pub fn disk(&self) -> Disk {
+        // `None` means that no directory is watched.
         Disk(Kind::Simulated(self.clone()), None)
     }
 
@@ -358,6 +359,7 @@ impl SimulatedDisk {
         Ok(())
     }
 
+    /// The entries of a directory. Their modification time is always 0, because the disk has no clock.
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         self.read_state(|state| {
             let id = state.tree.find(path)?;

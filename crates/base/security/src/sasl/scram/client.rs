@@ -12,7 +12,8 @@ pub struct ScramClient {
     hash: ScramHash,
     password: String,
     nonce: String,
-    /// The first message without its GS2 header `n,,`. The signatures cover it.
+    /// The first message without its GS2 header `n,,`, which declines channel binding and names no authorization id.
+    /// The signatures cover it.
     first_bare: String,
     /// The signature that the server must send. It is empty until `prove` has run.
     expected: Vec<u8>,
@@ -49,6 +50,8 @@ impl ScramClient {
         if !first.nonce.starts_with(&self.nonce) || first.nonce.len() == self.nonce.len() {
             return Err(ScramError::Nonce);
         }
+        // The minimum is Kafka's for a credential. With fewer iterations, the password would be cheaper to guess from
+        // the proof.
         if !(MIN_ITERATIONS..=MAX_CLIENT_ITERATIONS).contains(&first.iterations) {
             return Err(ScramError::Iterations(first.iterations));
         }
@@ -62,6 +65,7 @@ impl ScramClient {
         let signed = format!("{},{server_message},{without_proof}", self.first_bare);
         let signature = self.hash.hmac(&self.hash.digest(&client_key), signed.as_bytes());
 
+        // This is the server's signature, which `check` compares with the server-final message.
         self.expected = self.hash.hmac(&self.hash.hmac(&salted, b"Server Key"), signed.as_bytes());
         // The proof is the client key, masked with the client's signature.
         Ok(format!("{without_proof},p={}", encode(&xor(&client_key, &signature))).into_bytes())

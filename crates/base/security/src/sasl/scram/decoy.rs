@@ -8,9 +8,11 @@ const SALT_LENGTH: usize = 16;
 const KAFKA_SALT_ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
 impl ScramCredential {
-    /// A decoy credential for an unknown user. No proof matches it. The salt is derived from the name and `secret`, so
-    /// it is stable while the secret is. `like` is the salt and iteration count of a real credential, whose salt
-    /// length, alphabet and iteration count the decoy imitates.
+    /// A decoy credential for an unknown user. No proof matches it.
+    ///
+    /// The salt is derived from the name and `secret`. The caller must keep using the same secret, because a salt that
+    /// changes between attempts would reveal that the user does not exist. `like` is the salt and iteration count of a
+    /// real credential, if the caller has one. The decoy imitates its salt length, alphabet and iteration count.
     pub fn of_nobody(hash: ScramHash, user: &str, secret: &[u8], like: Option<(&[u8], u32)>) -> ScramCredential {
         let (length, iterations) =
             like.map_or((SALT_LENGTH, DEFAULT_ITERATIONS), |(salt, iterations)| (salt.len(), iterations));

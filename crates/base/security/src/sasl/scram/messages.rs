@@ -14,7 +14,7 @@ pub(super) struct ClientFirst<'a> {
     pub authorization_id: String,
     pub user: String,
     pub nonce: &'a str,
-    /// The extension `tokenauth=true`: the user is a delegation token.
+    /// The extension `tokenauth=true`: `user` is the id of a delegation token.
     pub by_token: bool,
     /// The message without `gs2_header`.
     pub bare: &'a str,
@@ -52,6 +52,7 @@ pub(super) fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     let mut attributes = bare.split(',');
     let user = name(attributes.next()?.strip_prefix("n=")?)?;
     let nonce = printable(attributes.next()?.strip_prefix("r=")?)?;
+    // The remaining attributes are extensions. Unknown ones are ignored.
     let by_token = attributes.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
     let gs2_header = &text[..text.len() - bare.len()];
     Some(ClientFirst { gs2_header, authorization_id, user, nonce, by_token, bare })
@@ -108,6 +109,7 @@ fn text(message: &[u8]) -> Option<&str> {
     std::str::from_utf8(message).ok().filter(|text| !text.contains('\0'))
 }
 
+/// The nonce, if it is not empty and has only printable ASCII characters other than the space.
 fn printable(nonce: &str) -> Option<&str> {
     (!nonce.is_empty() && nonce.bytes().all(|byte| (0x21..=0x7e).contains(&byte))).then_some(nonce)
 }

@@ -92,7 +92,7 @@ impl ScramCredential {
         }
     }
 
-    /// Identifies the credential in a comparison. Unlike its keys, it lets no eavesdropper authenticate.
+    /// A one-way hash for comparing credentials. Unlike the keys, it lets no eavesdropper authenticate.
     pub fn check_value(&self) -> Vec<u8> {
         ScramHash::Sha512.hmac(&self.stored_key, b"Check Value")
     }

@@ -130,18 +130,23 @@ impl ScramServer {
         message: &[u8],
         passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
     ) -> Result<Exchange, Refused> {
+        // With `log_only`, the server logs the reason, and the client learns only that its credentials are invalid.
         let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
-        // The authorization id is the user as whom the client wants to act. Acting as another user is not supported.
+        // The authorization id is the user as whom the client wants to act. Acting as another user is not supported,
+        // and the client is told this reason.
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(OTHER_AUTHORIZATION_ID);
         }
 
         let name = if first.by_token { ScramName::Token(&first.user) } else { ScramName::User(&first.user) };
+        // If the lookup finds nothing, the exchange continues with a decoy that no proof matches. With no credential to
+        // imitate, it has the default salt length and iteration count.
         let credential_to_imitate = None;
         let passwords = passwords(self.hash, name).unwrap_or_else(|| {
             ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, credential_to_imitate).into()
         });
         let credential = &passwords.current;
+        // The minimum is Kafka's, 4,096.
         if credential.iterations < MIN_ITERATIONS {
             return Err(Refused::log_only("the user's credential has too few iterations"));
         }

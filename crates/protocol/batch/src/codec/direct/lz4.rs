@@ -28,6 +28,8 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
         return None;
     }
 
+    // The size codes 4 to 7 in the high nibble give 2^16 to 2^22 bytes. A block is decoded as a whole, so it must also
+    // fit into `max_buffered`, the limit on undelivered output.
     let max_block = (1usize << (8 + 2 * (size_code >> 4))).min(output.max_buffered);
     let content_size = if flags & CONTENT_SIZE == 0 { None } else { Some(take_number(&mut rest, 8)?) };
     // The header checksum is the second byte of the descriptor's xxHash. All hashes of the format have the seed 0.
@@ -46,6 +48,7 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
             take_checksum(&mut rest, 4, XxHash32::oneshot(0, block))?;
         }
 
+        // `output.space(n)` is the next `n` bytes of the output buffer. They stay in place until `commit`.
         let length = if header & UNCOMPRESSED == 0 {
             decode_growing(block, max_block, output)?
         } else {
@@ -56,7 +59,8 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
             // The space still holds the block that was just decoded.
             content_hash.write(output.space(length));
         }
-        // This passes the block to the consumer of the records.
+        // This passes the block to the consumer of the records, and adds its length to `output.total`. It returns
+        // `None` if the consumer stops or a limit on the output is exceeded.
         output.commit(length)?;
     }
 

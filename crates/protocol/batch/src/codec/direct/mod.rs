@@ -1,7 +1,7 @@
 //! The fast path of validation: decompresses block by block into a buffer that the thread reuses.
 //!
 //! It only ever accepts. For corrupt, unusual or unportable input it returns `None`, and the caller starts again with
-//! [`Unpacker`], which decides and reports the error.
+//! [`Unpacker`], which decides and reports the error. Input is portable if every supported client can decompress it.
 
 mod lz4;
 mod zstd;
@@ -17,9 +17,11 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Decompresses up to `limit` bytes. `consume` gets the bytes that it has not consumed yet, and returns how many it
-/// consumes. It may leave `max_buffered` bytes for the next call, and none at the end.
-/// It returns `None` to stop. Input is portable if every supported client can decompress it.
+/// Decompresses `input`, and passes the output to `consume` in pieces. `consume` gets the bytes that it has not
+/// consumed yet, and returns how many it consumes, or `None` to stop.
+///
+/// Returns `Some` if the input is valid and portable, its output is within `limit` bytes, and `consume` has consumed
+/// all of it. Between two calls, `consume` may leave at most `max_buffered` bytes, such as an incomplete record.
 pub(crate) fn decompress(
     codec: Codec,
     input: &[u8],
@@ -33,11 +35,13 @@ pub(crate) fn decompress(
     let decoded = match codec {
         Codec::Lz4 => lz4::decode(input, &mut output),
         Codec::Zstd => zstd::decode(input, &mut output),
-        // Snappy decompresses a whole block at once, so no block may exceed the memory limit.
+        // Snappy decompresses a whole block at once, so no block may exceed `max_buffered`. `largest_block` gives
+        // `None` for malformed input.
         Codec::Snappy if snappy::largest_block(input).is_none_or(|bytes| bytes > max_buffered) => None,
         _ => decode_stream(codec, input, &mut output),
     };
 
+    // A larger buffer is freed, so that one big batch does not hold that memory for the life of the thread.
     if output.buffer.capacity() <= MAX_KEPT_BUFFER {
         BUFFER.set(output.buffer);
     }

@@ -26,7 +26,8 @@ thread_local! {
 /// caller then falls back on the general decoder.
 pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     let Sizes { window, content, bound } = Sizes::of(frame)?;
-    // The decoder fills no more of its window than the content needs. `max_buffered` is the caller's memory limit.
+    // The decoder fills no more of its window than the content needs. `max_buffered` is the caller's limit on the
+    // decompressed bytes that it has not consumed yet.
     if window > MAX_WINDOW || window.min(bound) / WINDOW_FACTOR > output.max_buffered as u64 {
         return None;
     }
@@ -35,16 +36,20 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     // So the thread's context is used only if the whole content fits into the window, where no match can reach that
     // far.
     let reuses = bound <= window.min(MAX_KEPT_OUTPUT);
+    // `try_with` fails only while the thread is ending.
     let kept = if reuses { CONTEXT.try_with(Cell::take).ok()? } else { None };
     let mut context = kept.or_else(DCtx::try_create)?;
 
     let mut input = InBuffer::around(frame);
+    // `limit` bounds the total output, so a frame that produces more than its headers allow fails in `commit`.
     output.limit = output.limit.min(bound);
     loop {
         let mut space = OutBuffer::around(output.space(UNPACK_CHUNK));
         // The decoder returns 0 once the frame is complete and all its output is flushed.
         let is_complete = context.decompress_stream(&mut space, &mut input).ok()? == 0;
         let length = space.pos();
+        // `commit` passes the bytes on to the caller's callback. It fails if that stops, or if the total or the
+        // unconsumed bytes exceed their limit.
         output.commit(length)?;
         if is_complete {
             break;

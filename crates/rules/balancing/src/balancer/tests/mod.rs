@@ -447,6 +447,15 @@ fn obstacle_names_its_partitions_and_blocks_the_balancer_after_five_minutes() {
 }
 
 #[test]
+fn reads_from_followers_count_for_the_broker_that_serves_them() {
+    let mut model = settled(3, 0, 1);
+    model.machine(2).state.rack_reads = 3 << 20;
+    model.run_for(10 * MINUTE);
+    assert!(model.waits_for("broker 2 has 300 % of the mean traffic"), "{:?}", model.last);
+    assert_eq!(model.last.figures[&2].traffic_percent, Some(300));
+}
+
+#[test]
 fn traffic_that_no_leader_change_evens_out_is_reported_with_its_figure() {
     let mut model = settled(3, 0, 1);
     model.partitions[0].traffic = Traffic { written: 0, served: 3 << 20 };
@@ -518,6 +527,16 @@ fn waits_name_the_brokers_whose_replicas_they_hold_up() {
     assert_eq!(brokers(&model, "the copies to broker 1 wait"), [4]);
     assert_eq!(brokers(&model, "broker 1 is down, and counts as lost in"), [1]);
     assert_eq!(brokers(&model, "fewer racks"), [4]);
+}
+
+#[test]
+fn drain_whose_only_target_is_down_names_that_broker() {
+    let mut model = settled(3, 0, 2);
+    model.add(4, None);
+    model.set_running(4, false);
+    model.settings.draining = vec![1];
+    model.run_for(MINUTE);
+    assert!(model.waits_for("start broker 4, or add one"), "{:?}", model.last);
 }
 
 #[test]
@@ -593,12 +612,67 @@ fn dead_target_stalls_no_other_move() {
 #[test]
 fn move_that_waits_for_a_replica_that_stays_names_its_broker() {
     let mut model = settled(9, 0, 3);
-    model.bytes_per_tick = 1;
+    model.partitions[0].min_isr = 3;
     model.settings.draining = vec![1];
     model.reassign(0, &[4, 2, 3], Some(Reason::Drain));
     model.set_running(2, false);
-    model.run_for(MINUTE);
+    model.run_for(5 * MINUTE);
     assert!(model.waits_for("moves cannot end until broker 2"), "{:?}", model.last.waits);
+}
+
+#[test]
+fn drain_keeps_a_replica_that_a_running_move_was_going_to_remove() {
+    let mut model = settled(3, 0, 1);
+    model.bytes_per_tick = 1;
+    model.add(4, None);
+    model.reassign(0, &[4, 2, 3], Some(Reason::Replicas));
+    // Broker 1 has no space for a further replica.
+    model.machine(1).disk_bytes = 72 * GIB;
+    model.settings.draining = vec![3];
+    model.run_for(MINUTE);
+    assert!(!model.waits_for("cannot move"), "{:?}", model.last.waits);
+    model.machine(1).disk_bytes = DISK_BYTES;
+
+    model.bytes_per_tick = 5 * GIB;
+    model.run_for(HOUR);
+    assert_eq!((model.count(3), model.copies()), (0, 12), "{:?}", model.started);
+}
+
+#[test]
+fn broker_that_is_lost_during_a_move_is_replaced() {
+    let mut model = settled(3, 0, 1);
+    model.add(4, None);
+    model.reassign(0, &[4, 2, 3], Some(Reason::Replicas));
+    model.partitions[0].min_isr = 3;
+    model.set_running(3, false);
+    model.run_for(2 * HOUR);
+    assert!(is_settled(&model) && model.count(3) == 0, "{:?}", model.last);
+}
+
+#[test]
+fn full_disk_is_relieved_during_a_long_drain() {
+    // Without racks, the new broker is the emptiest target for both.
+    for (brokers, racks) in [(6, 3), (5, 0)] {
+        let mut model = settled(brokers, racks, 4);
+        model.bytes_per_tick = 1;
+        model.add(7, (racks > 0).then(|| "1".to_owned()));
+        model.settings.draining = vec![1];
+        model.machine(2).other_bytes = 750 * GIB;
+        model.run_for(20 * MINUTE);
+        assert!(model.last.queued > 0 && model.started.iter().any(|it| it.reason == Reason::Disk), "{:?}", model.last);
+    }
+}
+
+#[test]
+fn counts_wait_while_a_full_disk_is_relieved() {
+    let mut model = settled(3, 0, 5);
+    model.machine(1).other_bytes = 600 * GIB;
+    model.machine(1).delete_delay = MINUTE;
+    model.run_for(HOUR);
+    model.add(4, None);
+    model.run_for(6 * HOUR);
+    let last_relief = model.started.iter().rposition(|it| it.reason == Reason::Disk).unwrap();
+    assert!(model.started[..last_relief].iter().all(|it| it.reason == Reason::Disk), "{:?}", model.started);
 }
 
 #[test]

@@ -276,7 +276,11 @@ impl Model {
                 self.copied.remove(&(index, id));
             }
         }
-        if it.is_reassigning() && it.target().all(|id| it.isr.contains(&id)) {
+        let absent: Vec<NodeId> = it.target().filter(|id| !it.isr.contains(id)).collect();
+        let is_sufficient = it.reason.is_some()
+            && !absent.iter().any(|id| it.adding.contains(id))
+            && it.target().count() - absent.len() >= it.min_isr.max(2);
+        if it.is_reassigning() && (absent.is_empty() || is_sufficient) {
             let now = self.now;
             for &id in &it.removing {
                 let machine = self.machine(id);
@@ -325,7 +329,7 @@ impl Model {
         assert!(round.cancels.is_empty() || round.starts.iter().all(is_replacement), "evens out beside a cancellation");
         round.starts.iter().for_each(|it| self.check_start(index_of(&it.key), it));
         round.starts.iter().for_each(|it| self.start(index_of(&it.key), it));
-        round.starts.iter().for_each(|it| self.check_limits(it));
+        round.starts.iter().for_each(|it| self.check_limits(index_of(&it.key), it));
         round.cancels.iter().for_each(|(it, cause)| self.cancel(index_of(&it.key), cause));
         let elected = round.elections.iter().filter(|_| !self.rejects_elections);
         elected.for_each(|key| elect(&mut self.partitions[index_of(key)]));
@@ -407,8 +411,9 @@ impl Model {
     }
 
     /// Holds after all starts of a round.
-    fn check_limits(&self, started: &Move) {
-        for id in started.added() {
+    fn check_limits(&self, index: usize, started: &Move) {
+        // A replica that stays after all is not copied.
+        for id in started.added().filter(|id| self.copied.contains_key(&(index, *id))) {
             let copies =
                 self.copied.keys().filter(|(index, other)| *other == id && self.partitions[*index].leader.is_some());
             assert!(copies.count() <= MAX_COPIES, "too many copies");

@@ -64,7 +64,7 @@ impl Assignor {
         }
     }
 
-    /// Computes the targets of all members, including empty ones.
+    /// Computes the target of each member, by member id. A member without partitions gets an empty one.
     /// A member's target is the set of partitions that it should eventually own.
     pub fn assign(self, spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
         if spec.members.is_empty() {
@@ -73,6 +73,7 @@ impl Assignor {
         match self {
             Assignor::Range => range::assign(spec),
             Assignor::Uniform if spec.is_homogeneous() => uniform::assign(spec),
+            // `uneven` is the variant of `uniform` for members with different subscriptions.
             Assignor::Uniform => uneven::assign(spec),
         }
     }

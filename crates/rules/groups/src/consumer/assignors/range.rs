@@ -43,6 +43,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
 
     let mut cursors: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
     for (topic, subscriber_count) in subscriber_counts {
+        // `spec.topics` has the partition count of each topic. Nothing is assigned of a topic that it lacks.
         let Some(&end) = spec.topics.get(&topic) else { continue };
         cursors
             .insert(topic, RangeCursor { next: 0, end, quota: end / subscriber_count, extra: end % subscriber_count });

@@ -16,6 +16,7 @@ use crate::consumer::partitions::Partitions;
 struct Table<'a> {
     ids: Vec<&'a Str>,
     targets: Vec<Partitions>,
+    /// The number of partitions in each member's target.
     sizes: Vec<usize>,
     /// The subscribers of each topic.
     readers: BTreeMap<Uuid, Vec<usize>>,
@@ -61,6 +62,7 @@ impl<'a> Table<'a> {
             .flatten()
             .flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
             .collect();
+        // `spec.topics` has the partition count of each topic.
         let all = self.readers.keys().flat_map(|topic| (0..spec.topics[topic]).map(|number| (*topic, number)));
         all.filter(|partition| !taken.contains(partition)).collect()
     }
@@ -87,19 +89,22 @@ impl<'a> Table<'a> {
         has_moved
     }
 
-    /// Moves one partition of the topic from its most loaded owner to its least loaded subscriber, if they differ by
-    /// more than one. Returns whether it did.
+    /// Moves one partition of the topic from its most loaded owner to its least loaded subscriber, if their loads
+    /// differ by more than one. Returns whether it did. An owner is a subscriber whose target has a partition of this
+    /// topic, and a member's load is the number of its partitions of all topics.
     fn even_out_topic(&mut self, topic: Uuid) -> bool {
         let Some(least_loaded) = self.least_loaded_reader(topic) else { return false };
         let readers = self.readers[&topic].iter().copied();
         let owners = readers.filter(|reader| self.targets[*reader].contains_key(&topic));
         let Some(most_loaded) = owners.max_by_key(|owner| self.sizes[*owner]) else { return false };
+        // With a difference of one, a move would only swap the two loads, and the balancing would never end.
         if self.sizes[most_loaded] <= self.sizes[least_loaded] + 1 {
             return false;
         }
 
         let Some(numbers) = self.targets[most_loaded].get_mut(&topic) else { return false };
         let Some(number) = numbers.pop_last() else { return false };
+        // A member counts as an owner while its target has an entry for the topic, so an empty entry must go.
         if numbers.is_empty() {
             self.targets[most_loaded].remove(&topic);
         }

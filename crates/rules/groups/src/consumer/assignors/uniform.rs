@@ -1,7 +1,9 @@
 //! `uniform` for members with equal subscriptions: the members' partition counts differ by at most one.
 //!
-//! A member keeps its partitions up to its quota. The quotas that are larger by one go first to the members that
-//! already have that many.
+//! A member's *target* is the set of partitions that it should own, by topic id. Its *quota* is the size of its new
+//! target: the partition count divided by the member count, and one more for as many members as the remainder needs.
+//! A member keeps its previous target up to its quota. The larger quotas go first to the members that already have that
+//! many partitions, so that fewer partitions move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +14,8 @@ use crate::consumer::partitions::{Partitions, count};
 
 /// Returns the target assignment of each member, by member id.
 pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
-    // All members subscribe to the same topics, so the first one's stand for all.
+    // All members subscribe to the same topics, so the first one's stand for all. `spec.topics` has each topic's
+    // partition count.
     let Some(first) = spec.members.values().next() else { return BTreeMap::new() };
     let topics: BTreeMap<Uuid, i32> =
         first.topics.iter().filter_map(|topic| Some((*topic, *spec.topics.get(topic)?))).collect();
@@ -21,7 +24,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     // The number of members that may still get one partition more than the share.
     let mut extra = total % spec.members.len();
 
-    // First, each member keeps what its quota allows.
+    // First, each member keeps as much of its previous target as its quota allows.
     let mut free: BTreeSet<(Uuid, i32)> =
         topics.iter().flat_map(|(topic, count)| (0..*count).map(|number| (*topic, number))).collect();
     let mut targets = BTreeMap::new();

@@ -61,6 +61,7 @@ const UNCOMMITTED: Rejection = (ErrorCode::RequestTimedOut, "the previous voter 
 const NO_VOTER: Rejection = (ErrorCode::InvalidRequest, "a node id and a directory id are required");
 const NO_LISTENER: Rejection = (ErrorCode::InvalidRequest, "the endpoints do not include the controller listener");
 const DUPLICATE: Rejection = (ErrorCode::DuplicateVoter, "the node is already a voter");
+const FULL: Rejection = (ErrorCode::InvalidRequest, "the quorum has the maximum number of voters");
 const UNKNOWN: Rejection = (ErrorCode::VoterNotFound, "the replica is not a voter, or is the last voter");
 const UNREACHABLE: Rejection = (ErrorCode::RequestTimedOut, "the ApiVersions request to the replica failed");
 const BAD_VERSIONS: Rejection = (ErrorCode::InvalidRequest, "the replica does not support the current kraft.version");
@@ -248,6 +249,11 @@ impl Quorum {
         }
     }
 
+    /// Returns true if this replica is the leader and has a voter change in progress.
+    pub fn is_changing_voters(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.change.is_some())
+    }
+
     /// Records the pending change, which blocks other changes until it completes or times out.
     fn begin_change(&mut self, now: Now, ticket: Ticket, kind: ChangeKind) {
         let deadline = now.after_ms(self.options.request_timeout_ms);
@@ -278,7 +284,8 @@ impl Quorum {
         result: Result<Option<VersionRange>, ErrorCode>,
         out: &mut Vec<Output>,
     ) -> bool {
-        // The result is obsolete unless a change of this replica is still waiting for it.
+        // The result is obsolete unless a change of this replica is still waiting for it. A change with an offset has
+        // been appended, and waits only for its commit.
         let Role::Leader(leader) = &self.role else { return true };
         let Some(change) = &leader.change else { return true };
         if change.offset.is_some() || change.kind.voter().is_none_or(|voter| voter.id != from) {
@@ -295,6 +302,8 @@ impl Quorum {
                 match self.check_addition(now, voter, endpoints, range) {
                     Ok(voters) => {
                         self.write_voters(voters, out);
+                        // The request has chosen a response after the append. Otherwise `change_may_be_committed`
+                        // responds.
                         if !ack_when_committed {
                             self.acknowledge_change(out);
                         }
@@ -307,6 +316,7 @@ impl Quorum {
                 self.apply_update(now, Voter { key: voter, endpoints, kraft_version }, out);
             }
             ChangeKind::Update { .. } => self.reject_change(BAD_VERSIONS, out),
+            // A removal has no `voter`, so it has returned above.
             ChangeKind::Remove => {}
         }
         true
@@ -324,6 +334,7 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else { return Err(EPOCH_NOT_COMMITTED) };
         let current_level = self.membership.kraft_version();
         let kraft_version = range.filter(|range| range.contains(current_level)).ok_or(BAD_VERSIONS)?;
+        // `was_caught_up` is true if the observer has reached the leader's log end at any time.
         let caught_up = leader
             .observers
             .get(&key)
@@ -331,7 +342,8 @@ impl Quorum {
         if !caught_up {
             return Err(LAGGING);
         }
-        self.membership.voters().with(Voter { key, endpoints, kraft_version }).ok_or(DUPLICATE)
+        // `check_add_request` has ruled out a duplicate.
+        self.membership.voters().with(Voter { key, endpoints, kraft_version }).ok_or(FULL)
     }
 
     /// With kraft.version 1, appends the updated voter to the log. With 0, keeps it in memory for the upgrade.
@@ -345,7 +357,8 @@ impl Quorum {
 
         let key = voter.key;
         if current_level == 0 {
-            // `reported_voters` is `None` if the voter set lacks this leader, or once the upgrade has been appended.
+            // `reported_voters` is the static voter set with the details that the voters have reported. It is `None` if
+            // the voter set lacks this leader, or once the upgrade has been appended.
             let Some(reported) = &leader.reported_voters else {
                 return self.reject_change(UNCOMMITTED, out);
             };
@@ -446,6 +459,7 @@ impl Quorum {
         let voters_committed = self.membership.voters_offset().is_none_or(|offset| offset < high_watermark);
         let removed = voters_committed && !self.is_voter();
         if removed && let Role::Leader(leader) = &mut self.role {
+            // The leader resigns at its next poll.
             leader.resigning = true;
         }
     }

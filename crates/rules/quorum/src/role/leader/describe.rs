@@ -17,6 +17,7 @@ impl Quorum {
 
         // Observers that have stopped fetching are not listed.
         leader.expire_observers(now);
+        // `leader.local` is this replica's key: its node id and its directory id.
         let own = ReplicaStatus {
             key: leader.local,
             end_offset: Some(self.log.end_offset()),
@@ -24,6 +25,8 @@ impl Quorum {
             last_caught_up_ms: now.wall_ms,
         };
 
+        // `Progress` is what the leader knows of a replica from its fetches. Its end offset is `None` until the first
+        // one.
         let status = |progress: &Progress| ReplicaStatus {
             key: progress.key,
             end_offset: progress.end_offset,
@@ -31,7 +34,8 @@ impl Quorum {
             last_caught_up_ms: progress.last_caught_up_ms(now),
         };
 
-        // The leader does not fetch, so its own progress entry has no offsets or times.
+        // The leader does not fetch, so its own progress entry has no offsets or times. The entry keeps the voter set's
+        // key, which may lack a directory id, and then `matches` by the node id alone.
         let voter = |progress: &Progress| {
             if progress.key.matches(&leader.local) {
                 ReplicaStatus { key: progress.key, ..own.clone() }
@@ -48,6 +52,7 @@ impl Quorum {
         }
 
         let voters = self.membership.voters();
+        // The high watermark is `None` until a record of this leader's epoch is committed.
         DescribeQuorumResponse {
             error: ErrorCode::None,
             leader_id: leader.local.id,

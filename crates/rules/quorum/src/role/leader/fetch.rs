@@ -29,7 +29,7 @@ pub(crate) struct WaitingFetch {
 
 impl Quorum {
     /// Handles a Fetch that arrived on `listener`: counts its acknowledgement, and responds or parks it. `ticket`
-    /// identifies the request in its response.
+    /// identifies the request in its response. `out` collects the I/O for the caller to perform.
     pub(crate) fn on_fetch(
         &mut self,
         now: Now,
@@ -61,7 +61,11 @@ impl Quorum {
             self.count_fetch(now, &fetch.request, out);
         }
 
+        // Instead of records, the response can tell the replica where its log diverges and must be truncated, or which
+        // snapshot to fetch.
         let response = self.fetch_response(&fetch.listener, &fetch.request);
+        // The high watermark is an update if the request carries a lower one. A request before v18 has no such field
+        // and counts as carrying `i64::MAX`, so the high watermark is never an update for it.
         let has_update = response.records != FetchedRecords::Nothing
             || response.diverging.is_some()
             || response.snapshot.is_some()

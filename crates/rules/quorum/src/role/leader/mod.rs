@@ -47,7 +47,9 @@ pub(crate) struct Leader {
     pub(crate) check_quorum_deadline: Duration,
     /// When BeginQuorumEpoch is next sent to the voters that do not fetch.
     begin_deadline: Duration,
+    /// The parked fetches.
     waiting: Vec<WaitingFetch>,
+    /// The pending addition, removal or update of a voter.
     change: Option<PendingChange>,
     /// With kraft.version 0: the voter details from UpdateRaftVoter requests, kept for the upgrade to 1.
     reported_voters: Option<VoterSet>,
@@ -56,7 +58,8 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Creates the state for an epoch whose first record will have `epoch_start_offset`.
+    /// Creates the state for an epoch whose first record will have `epoch_start_offset`. The caller then sets
+    /// `durable_offset` from the log. BeginQuorumEpoch is due at once, so that the voters learn of their leader.
     pub(crate) fn new(
         now: Now,
         options: &QuorumOptions,
@@ -65,7 +68,8 @@ impl Leader {
         epoch_start_offset: Offset,
     ) -> Leader {
         let voters = membership.voters();
-        // With static voters (kraft.version 0), the leader starts the collection for the upgrade with its own details.
+        // With static voters (kraft.version 0), an upgrade to version 1 needs each voter's directory id and endpoints.
+        // The leader enters its own here, and the others send theirs with UpdateRaftVoter.
         let reported = if membership.is_dynamic() { None } else { voters.replaced(options.local_voter()) };
         Leader {
             local: options.local,
@@ -140,7 +144,8 @@ impl Leader {
         let others_needed = if self.is_local_voter() { majority - 1 } else { majority };
         if self.fetched.len() >= others_needed {
             self.fetched.clear();
-            // A new leader may have extended the timer: a voter can fetch once before it has persisted the leader.
+            // A new leader's timer may have been extended for slow writes on the voters. A voter can fetch once before
+            // it writes the leader to `quorum-state`, so a fetch must not shorten the timer.
             self.check_quorum_deadline = self.check_quorum_deadline.max(now.after_ms(check_quorum_ms));
         }
     }
@@ -224,6 +229,7 @@ impl Quorum {
         let inactive: Vec<ReplicaKey> =
             others.filter(|progress| !progress.fetched_within(period_ms, now)).map(|progress| progress.key).collect();
         for voter in inactive {
+            // A voter has no destination if it has no address on the listener that requests go to.
             if let Some(to) = self.voter_destination(voter.id) {
                 // A voter that is not ready for a request is skipped until the next period.
                 self.send(now, to, |quorum| quorum.begin_epoch_request(voter), out);
@@ -249,7 +255,8 @@ impl Quorum {
         response: &BeginQuorumEpochResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        // The common handling adopts a newer epoch, and deals with the errors that any request can get.
+        // The common handling adopts a newer epoch, and deals with the errors that any request can get. `unexpected`
+        // raises an alarm for the operator and returns false.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
             Handling::Done(made_progress) => made_progress,
             Handling::ForRole if response.error.is_none() => true,
@@ -330,6 +337,7 @@ impl Quorum {
             self.sole_voter_epoch = Some(self.election.epoch);
         }
         self.commit(offset, out);
+        // This completes a voter change that is committed, and makes a removed leader resign.
         self.change_may_be_committed(offset, out);
         // All parked fetches complete, so that the followers learn the new high watermark at once.
         self.complete_parked_fetches(|_| true, out);
@@ -351,6 +359,7 @@ impl Quorum {
             self.fail_fetch(fetch, ErrorCode::NotLeaderOrFollower, out);
         }
         if let Some(change) = leader.change {
+            // The response has no error message.
             self.respond_to_change(change, ErrorCode::NotLeaderOrFollower, None, out);
         }
     }

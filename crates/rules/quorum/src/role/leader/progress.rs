@@ -14,8 +14,10 @@ pub(crate) struct Progress {
     /// The offset of its last fetch. It may decrease if the replica lost records that it had not fsynced.
     pub(crate) end_offset: Option<Offset>,
     pub(crate) last_fetch: Option<Duration>,
-    /// When it was last caught up with the leader's log end offset.
+    /// When it was last caught up with the leader's log end offset. DescribeQuorum reports it, and an observer must
+    /// have caught up before it can be added as a voter.
     last_caught_up: Option<Duration>,
+    /// The leader's log end offset at the time `last_fetch`; -1 before the first fetch.
     leader_end_at_last_fetch: Offset,
 }
 
@@ -26,11 +28,11 @@ impl Progress {
 
     /// Records a fetch from `fetch_offset`. `leader_end` is the leader's current log end offset.
     pub(crate) fn fetched(&mut self, now: Now, fetch_offset: Offset, leader_end: Offset) {
-        // Under load a replica rarely reaches the current end, so the end at its previous fetch counts too.
+        // Under load a replica rarely reaches the current end, so reaching the end as of its previous fetch counts too:
+        // the replica was then caught up at the time of that fetch.
         if fetch_offset >= leader_end {
             self.last_caught_up = Some(now.monotonic);
         } else if self.leader_end_at_last_fetch > 0 && fetch_offset >= self.leader_end_at_last_fetch {
-            // The replica has reached the leader's end offset as of its previous fetch, so it was caught up then.
             self.last_caught_up = self.last_caught_up.max(self.last_fetch);
         }
         self.leader_end_at_last_fetch = leader_end;

@@ -18,8 +18,9 @@ use types::{Offset, TimestampMs, Uuid};
 use self::state::{ConnectState, is_of_connect, state_of};
 use super::PartitionId;
 
-/// The size of a read, and of one in a partition that may not be Connect's.
+/// The size of a read in a partition that is known to be Connect's.
 const READ_BYTES: u32 = 1 << 20;
+/// The size of a read in any other partition.
 const PROBE_BYTES: u32 = 4 << 10;
 /// What one call reads. The next call continues from there.
 const MAX_READ_BYTES: usize = 64 << 20;
@@ -33,11 +34,14 @@ const MAX_PAUSE_MS: TimestampMs = 3_600_000;
 #[derive(Debug, Default)]
 pub struct ConnectorTopics(Mutex<BTreeMap<PartitionId, Scan>>);
 
-/// What one call has found, beside the topics. `UsageReport` describes the last two fields.
+/// What one call has found, beside the topics.
 #[derive(Debug, Default)]
 pub struct Scanned {
+    /// Whether each partition has been read to its high watermark, or has turned out not to be Connect's.
     pub is_complete: bool,
+    /// The status topics that have a connector's status, each with whether a worker has recorded a topic in it.
     pub status_topics: BTreeMap<Uuid, bool>,
+    /// Whether a connector may use topics that its configuration does not name.
     pub needs_tracking: bool,
 }
 
@@ -47,15 +51,15 @@ struct Scan {
     state: Option<ConnectState>,
     /// The other values before that record.
     foreign_values: usize,
-    /// What its records have shown the topic to hold.
+    /// Whether its records have shown the topic to hold Connect's configs or offsets.
     holds: Option<StateTopic>,
     next_offset: Offset,
     read_ms: TimestampMs,
 }
 
 impl ConnectorTopics {
-    /// Reads what is new in the compacted partitions `led`, and calls `visit` with each topic and a connector that uses
-    /// it. Waits for the disk.
+    /// Reads what is new in `led`, the compacted partitions that this broker leads, and calls `visit` with each topic
+    /// and a connector that uses it. Waits for the disk.
     pub fn for_each(
         &self,
         led: &[Arc<Partition>],
@@ -67,6 +71,7 @@ impl ConnectorTopics {
         // Only the scans of `led` are put back, so those of other partitions are dropped.
         let mut earlier = std::mem::take(&mut *scans);
         let mut read_bytes = 0;
+        // The partitions share this memory. A scan whose state exceeds the rest stays incomplete.
         let mut bytes_left = MAX_STATE_BYTES;
         let mut scanned = Scanned { is_complete: true, ..Scanned::default() };
 
@@ -76,14 +81,17 @@ impl ConnectorTopics {
             let knows_end = partition.knows_high_watermark();
             let end = partition.high_watermark();
 
-            // A scan starts again after a long pause, or if the log now ends before the scan's position.
+            // A scan starts again after a long pause, or if the high watermark is below its position. A partition that
+            // has turned out not to be Connect's is not read again.
             let is_current =
                 |scan: &Scan| scan.is_foreign() || (now_ms - scan.read_ms < MAX_PAUSE_MS && scan.next_offset <= end);
             let mut scan = earlier.remove(&id).filter(is_current).unwrap_or_default();
+            // `local_start` is the first offset on this replica's disk.
             scan.next_offset = scan.next_offset.max(partition.local_start());
             scan.read_ms = now_ms;
 
             while !scan.is_foreign() && scan.next_offset < end && read_bytes < MAX_READ_BYTES {
+                // After a failed read the scan stays incomplete, and the next call continues it.
                 let Some(bytes) = scan.read(partition, end, bytes_left) else { break };
                 // A read counts at least as a probe, so that the limit also bounds the number of reads.
                 read_bytes += bytes.max(PROBE_BYTES as usize);
@@ -91,7 +99,11 @@ impl ConnectorTopics {
             scanned.is_complete &= scan.is_foreign() || (knows_end && scan.next_offset >= end);
 
             if let Some(state) = &scan.state {
+                // The cluster's topic names are needed for connectors that select their topics by a prefix or a
+                // pattern.
                 state.for_each(&mut image.topic_names().map(|name| name.as_str()), visit);
+                // `is_tracked` says whether a worker has recorded a topic that a connector uses (KIP-558). It is `None`
+                // if the partition has no connector's status.
                 if let Some(is_tracked) = state.is_tracked() {
                     *scanned.status_topics.entry(id.0).or_default() |= is_tracked;
                 }
@@ -103,9 +115,9 @@ impl ConnectorTopics {
         scanned
     }
 
-    /// Reads the start of a compacted partition, and returns which of Connect's state it holds. `None` while it has no
-    /// value that decides this. Waits for the disk.
-    /// `Some(None)` means that the partition holds neither Connect's configs nor its offsets.
+    /// Reads the start of a compacted partition, and returns which of Connect's state it holds. `Some(None)` means that
+    /// it holds neither Connect's configs nor its offsets. `None` means that it cannot be read, or has no value that
+    /// decides this yet. Waits for the disk.
     pub fn recognize(partition: &Partition) -> Option<Option<StateTopic>> {
         let mut scan = Scan { next_offset: partition.local_start(), ..Scan::default() };
         let end = partition.high_watermark();
@@ -118,7 +130,7 @@ impl ConnectorTopics {
                 return Some(scan.holds);
             }
         }
-        // No worker has left this many tombstones in a row.
+        // If records remain, all reads have found only tombstones. So many in a row are taken as not Connect's.
         (scan.next_offset < end).then_some(None)
     }
 
@@ -141,6 +153,7 @@ impl Scan {
     /// cannot be read, the read makes no progress, or the state exceeds `max_state_bytes`.
     fn read(&mut self, partition: &Partition, end: Offset, max_state_bytes: usize) -> Option<usize> {
         let max_bytes = if self.state.is_some() { READ_BYTES } else { PROBE_BYTES };
+        // `read_own` also returns records beyond the high watermark, so the loop below stops at `end`.
         let Some(slice) = partition.read_own(self.next_offset, max_bytes).ok()? else {
             // Compaction has removed the rest.
             self.next_offset = end;
@@ -170,7 +183,8 @@ impl Scan {
         (self.next_offset > start).then_some(bytes.len())
     }
 
-    /// Applies one record, whose value is `None` for a tombstone. The first record of a worker creates the state.
+    /// Applies one record, whose value is `None` for a tombstone. The first record of a Connect worker creates the
+    /// state. A record of an offset topic sets `holds`, but counts as foreign, because it names no topic in use.
     fn apply(&mut self, key: &str, value: Option<&[u8]>) {
         if self.holds.is_none() && self.state.is_none() {
             self.holds = value.and_then(|value| state_of(key, value));

@@ -25,7 +25,7 @@ const STATUS_KEYS: [&str; 3] = ["status-connector-", "status-task-", "status-top
 pub(super) struct ConnectState {
     /// Topics with their connectors.
     tracked: BTreeSet<(String, String)>,
-    /// The connectors with a state.
+    /// The connectors that have a status record, whatever state it reports.
     started: BTreeSet<String>,
     /// The connectors that a user has paused or stopped.
     halted: BTreeSet<String>,
@@ -44,7 +44,8 @@ struct Named {
     needs_tracking: bool,
 }
 
-/// Whether a worker has written this record.
+/// Whether a worker has written this record. The key `session-key` holds the secret that signs requests between
+/// workers.
 pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
     let is_config =
         || ["connector-", "task-"].iter().any(|prefix| key.starts_with(prefix)) && properties(value).is_some();
@@ -91,7 +92,7 @@ impl ConnectState {
             set_presence(&mut self.started, connector.to_owned(), value.is_some())
         } else if let Some(connector) = key.strip_prefix("target-state-") {
             let is_halted = value.and_then(target_state).is_some_and(|state| state != "STARTED");
-            // A started connector has no entry in `halted`.
+            // A connector with the target state STARTED has no entry in `halted`.
             added = if is_halted { added } else { 0 };
             set_presence(&mut self.halted, connector.to_owned(), is_halted)
         } else if let Some(connector) = key.strip_prefix("connector-") {
@@ -102,6 +103,7 @@ impl ConnectState {
             self.configs.extend(named.map(|named| (connector.to_owned(), named)));
             earlier.is_some()
         } else {
+            // Other records, such as the configurations and statuses of tasks, are not needed.
             return;
         };
         self.bytes = self.bytes + added - if existed { removed } else { 0 };
@@ -130,7 +132,8 @@ impl ConnectState {
         }
     }
 
-    /// The connectors that a worker should be running.
+    /// The connectors that a worker should be running: those that are configured and not halted, with or without a
+    /// status.
     pub(super) fn started_connectors(&self) -> Vec<String> {
         self.configs.keys().filter(|name| !self.halted.contains(*name)).cloned().collect()
     }
@@ -145,7 +148,7 @@ impl ConnectState {
         self.configs.values().any(|named| named.needs_tracking)
     }
 
-    /// About its memory.
+    /// The estimate of its memory.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -175,7 +178,7 @@ impl Named {
             builder.unicode(false).size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES).build().ok()
         });
 
-        // A transformation can send a source's records to any topic.
+        // A transformation can send a source's records to any topic. Only a sink has `topics` or `topics.regex`.
         let is_sink = pattern.is_some() || text("topics").is_some();
         let may_reroute = !is_sink && text("transforms").is_some();
         let names_none = topics.is_empty() && prefix.is_none() && pattern.is_none();

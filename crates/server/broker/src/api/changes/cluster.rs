@@ -1,4 +1,7 @@
-//! Changes of features, and of the cluster's nodes.
+//! Changes of features, and of the cluster's nodes, for the history of administrative changes.
+//!
+//! Before a request is handled, `describe` adds the changes that it requests to `pending`. Each has an action, and the
+//! kind and name of a resource. `settle` then records each with its outcome from the response.
 
 use activity_reports::changes::{action, kind};
 use request_path::request::{Context, PendingChanges};
@@ -12,22 +15,22 @@ use super::Administrative;
 impl Administrative for UpdateFeaturesRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
+        // A request that only validates changes nothing, so it gets no entry.
         for update in self.feature_updates.iter().filter(|_| !self.validate_only) {
             // The first argument is the key under which `settle` finds the change. `None` means that the request has
             // more changes than the history records.
             let Some(change) = pending.change(&update.feature, action::ALTER, kind::CLUSTER, "features") else {
                 return;
             };
-            // `set_requested` records the values even if they are equal, because this node's metadata may be out of
-            // date.
+            // The entry shows the feature's level before and after. `set_requested` records them even if they are
+            // equal, because this node's metadata may be out of date.
             let before = image.feature_level(&update.feature).to_string();
             change.set_requested(&update.feature, Some(before), Some(update.max_version_level.to_string()));
         }
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
-        // Settling records a change in the history with its outcome. A top-level error applies to every feature, and so
-        // does a success without results.
+        // A top-level error applies to every feature, and so does a success without results.
         for result in response.results.iter().filter(|_| response.error_code == 0) {
             pending.settle(&result.feature, result.error_code);
         }

@@ -1,5 +1,6 @@
-//! Changes of configurations. A value is hidden by Kafka's rule: if its key is a password, or unknown.
-//! Other values are shown without the secrets that `config::secrets` finds in them.
+//! Records config changes in the history, the cluster's log of administrative changes. A value is hidden by Kafka's
+//! rule: if its key is a password, or unknown. Other values are shown without the secrets that `config::secrets` finds
+//! in them.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ pub(super) fn set_config(change: &mut Change, key: &str, before: Option<&str>, a
         change.set_secret(key, before.is_some(), after.is_some());
     } else {
         let masked = |value: &str| config::secrets::Masker::default().mask(key, value);
+        // Unlike `set`, this records the key even if both values are equal, because this node's metadata may be stale.
         change.set_requested(key, before.map(masked), after.map(masked));
     }
 }
@@ -61,11 +63,13 @@ fn change_of<'p>(pending: &'p mut PendingChanges, resource_type: i8, name: &str)
     }
 }
 
+/// `describe` adds the requested changes before the request is handled, and `settle` records their outcome afterwards.
 impl Administrative for IncrementalAlterConfigsRequest {
     // This request can set `vltava.history.enable`, so it is described even while the history is off.
     const MAY_ENABLE: bool = true;
 
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        // This node's copy of the cluster metadata. It can be behind the controller's.
         let image = context.node.cluster.image();
         // The log levels are read only if the request changes one.
         let mut levels = None;
@@ -80,9 +84,11 @@ impl Administrative for IncrementalAlterConfigsRequest {
             for config in &requested.configs {
                 let Some(operation) = ConfigOperation::from_code(config.config_operation) else { continue };
                 let before = image.config(&resource, &config.name).map(Str::as_str);
+                // The value after the operation, or `None` if that deletes the key.
                 let after = operation.applied(before.unwrap_or_default(), config.value.as_deref().unwrap_or_default());
 
-                // Log levels are kept in this node's memory, and not in the metadata.
+                // Log levels are kept in this node's memory, and not in the metadata. The value before is therefore
+                // current, and `set` omits a level that does not change.
                 if resource.kind == ConfigResourceType::BROKER_LOGGER {
                     let levels = levels.get_or_insert_with(|| context.node.loggers.levels());
                     change.set(
@@ -91,8 +97,8 @@ impl Administrative for IncrementalAlterConfigsRequest {
                         after,
                     );
                 } else {
-                    // Without a value of its own, a list starts from one that it inherits.
-                    // That value is not known here, so only the operand is recorded then.
+                    // An append or a subtraction on a key that the resource has not set starts from the inherited list.
+                    // That is not known here, so only the operand is recorded then.
                     if before.is_some() || matches!(operation, ConfigOperation::Set | ConfigOperation::Delete) {
                         set_config(change, &config.name, before, after.as_deref());
                     }
@@ -127,7 +133,9 @@ impl Administrative for AlterConfigsRequest {
             for key in image.configs_of(&resource).into_iter().flat_map(|configs| configs.keys()) {
                 new_values.insert(key, None);
             }
+            // The key of the deletion protection stays unless the request names it.
             new_values.remove(metadata::controller::PROTECTION);
+            // This marks the entry as one that removes all keys which it does not list.
             change.replaces_all = true;
             for config in &requested.configs {
                 new_values.insert(&config.name, config.value.as_deref());

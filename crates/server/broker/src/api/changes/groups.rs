@@ -1,4 +1,6 @@
-//! Deletions of groups and offsets, and the offsets of share groups. OffsetCommit is in `request-path`.
+//! Records deletions of groups and offsets, and changes of share groups' offsets, in the history. `describe` adds the
+//! requested changes before a request is handled, and `settle` records their outcome. OffsetCommit is in
+//! `request-path`.
 
 use activity_reports::changes::{Change, action, kind};
 use request_path::api::groups::offset_changes::committed_offset;
@@ -12,14 +14,15 @@ use super::Administrative;
 /// The offsets that one request's deleted groups keep in the history.
 const MAX_OFFSETS: usize = 10_000;
 
-/// Adds a group's offsets to its deletion, and returns their number.
-/// The deletion is an entry of the history, and gets at most `limit` offsets. Returns `None` if the group's coordinator
-/// is not loaded on this node.
+/// Adds at most `limit` of a group's offsets to `change`, the history entry of its deletion, and returns their number.
+/// Returns `None` if the group's coordinator is not loaded on this node.
 fn add_offsets(context: &Context, id: &str, change: &mut Change, limit: usize) -> Option<usize> {
     let partition_count = context.node.cluster.image().topic(CONSUMER_OFFSETS)?.partitions.len();
     // `ledger` is the coordinator's durable state, and `soft` what it keeps only in memory.
     context.node.broker().groups.look_at(id, partition_count, |ledger, soft| {
         for (topic, partition, committed) in ledger.committed_offsets(soft, id).take(limit) {
+            // The offset is the value before, and `None` means that it has none afterwards. So `before` counts the
+            // offsets.
             change.set(&format!("{topic}:{partition}"), Some(committed.offset.to_string()), None);
         }
         Some(change.before.len())
@@ -50,11 +53,15 @@ impl Administrative for DeleteGroupsRequest {
 impl Administrative for OffsetDeleteRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
+            // Each topic gets one entry. Its name is the key under which `settle` finds it. `None` means that the
+            // request has more changes than the history records.
             let Some(change) = pending.change(&topic.name, "delete-offsets", kind::GROUP, &self.group_id) else {
                 return;
             };
             change.topic = Some(topic.name.to_string());
             for partition in &topic.partitions {
+                // This is `None` if the partition has no committed offset, or if this broker is not the group's
+                // coordinator.
                 let before = committed_offset(context, &self.group_id, &topic.name, partition.partition_index);
                 let before = before.map(|offset| offset.to_string());
                 // The offset has no value afterwards. `set_requested` records the key even if no offset was known.

@@ -1,4 +1,4 @@
-//! Describes the changes of each administrative request for the history.
+//! Describes the changes of each administrative request for the history of changes (`vltava.history.enable`).
 //!
 //! The values before a change are those in this node's metadata when the request arrives, and the values after it are
 //! the request's. So a denied attempt shows what it wanted. The metadata may be out of date, so a value is recorded
@@ -28,9 +28,8 @@ pub(super) trait Administrative: wire::Request {
     fn settle(response: &Self::Response, pending: &mut PendingChanges);
 }
 
-/// Runs a handler, and records what it has changed or denied.
-/// `outcome` has no response if the handler sends none. The changes are then recorded as unconfirmed when `pending` is
-/// dropped.
+/// Runs a handler, and records in the history what it has changed or denied. If the handler sends no response, or this
+/// future is cancelled, the changes may still take effect, so dropping `pending` records them as unconfirmed.
 pub(super) async fn record<R, O, F>(
     context: Context,
     request: R,
@@ -41,7 +40,8 @@ where
     O: Into<Outcome<R::Response>>,
     F: Future<Output = O>,
 {
-    // `begin_changes` returns `None` if another node records the request, or if the cluster sent it itself.
+    // `begin_changes` returns `None` for a request that another broker has forwarded, because that broker records it.
+    // It also does so for a node's own request to a controller, and for a client that has not authenticated.
     let mut pending = (R::MAY_ENABLE || context.keeps_history()).then(|| context.begin_changes()).flatten();
     if let Some(pending) = &mut pending {
         request.describe(&context, pending);

@@ -1,4 +1,7 @@
 //! Changes of ACLs, SCRAM credentials and quotas. Of a credential, only the mechanism and the iterations are recorded.
+//!
+//! The change history is the cluster's audit log. Before a request is handled, `describe` adds the changes that it
+//! wants to `pending`, each under a key. Afterwards, `settle` records them with the error codes of the response.
 
 use activity_reports::changes::{Change, action, kind};
 use metadata::image::{QuotaEntity, ScramKey};
@@ -12,9 +15,9 @@ use super::Administrative;
 const ACL: &str = "acl";
 const ANY: &str = "any";
 
-/// "ALLOW WRITE on Topic orders from host *". The codes are those of the permission, the operation, the resource's type
-/// and the pattern's type.
-/// The text describes an ACL or a filter in the history. A filter's code for "any" maps to no value.
+/// The history's text for an ACL or a filter, such as "ALLOW WRITE on Topic orders from host *". The codes are those of
+/// the permission, the operation, the resource's type and the pattern's type. `from_code` gives `None` for a filter's
+/// "any".
 fn acl_text([permission, operation, resource_type, pattern]: [i8; 4], name: &str, host: &str) -> String {
     let permission = match Permission::from_code(permission) {
         Some(Permission::Allow) => "ALLOW",
@@ -40,6 +43,7 @@ impl Administrative for CreateAclsRequest {
                 return;
             };
             let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.resource_pattern_type];
+            // `set` takes a key with its values before and after the change.
             change.set(ACL, None, Some(acl_text(codes, &acl.resource_name, &acl.host)));
         }
     }
@@ -77,8 +81,8 @@ impl Administrative for DeleteAclsRequest {
                 pending.record(change, acl.error_code);
             }
         }
-        // The remaining changes are the filters that succeeded. The history records nothing for this error code, so it
-        // discards them.
+        // The remaining changes are the filters that succeeded. This error code discards them, unless the request was
+        // sent to a controller more than once, in which case they are recorded as unconfirmed.
         pending.settle_all(ErrorCode::ResourceNotFound.code());
     }
 }
@@ -86,14 +90,19 @@ impl Administrative for DeleteAclsRequest {
 impl Administrative for AlterUserScramCredentialsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
-        // `iterations` is `None` for a deletion. The response has one result per user, so the user is the key.
+        // `iterations` is `None` for a deletion. The response has one result per user, so the user is the key. A user's
+        // mechanisms therefore share one change, which keeps the first action.
         let mut add = |action: &str, user: &Str, mechanism: i8, iterations: Option<i32>| {
+            // A request can record only a limited number of changes, and further ones give `None`.
             let Some(change) = pending.change(user, action, kind::USER, &format!("User:{user}")) else { return };
+            // `ScramCredential` wraps the metadata record that stores it.
             let stored = image.scram_credentials().get(&ScramKey { user: user.clone(), mechanism });
-            // Kafka's code 1 is SHA-256, and 2 is SHA-512.
+            // Kafka's code 1 is SHA-256, and 2 is SHA-512. The controller rejects any other.
             let key = if mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
 
             let text = |iterations: i32| format!("{iterations} iterations");
+            // This records the values before and after. Unlike `set`, it keeps a key whose two values are equal, as
+            // after a new password.
             change.set_requested(key, stored.map(|credential| text(credential.0.iterations)), iterations.map(text));
         };
 
@@ -118,8 +127,8 @@ impl Administrative for AlterClientQuotasRequest {
         for entry in self.entries.iter().filter(|_| !self.validate_only) {
             let entity = entity(&mut entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)));
             let key = entity.to_string();
-            // A filter by the user's name then finds its quotas too.
-            // A quota for a user alone is named like that user's principal.
+            // A quota for a user alone is named like that user's principal, so that a search of the history by that
+            // name finds its quotas too.
             let name = match entity.0.first_key_value() {
                 Some((kind, Some(user))) if kind.as_str() == "user" && entity.0.len() == 1 => format!("User:{user}"),
                 _ => key.clone(),

@@ -1,4 +1,7 @@
 //! Changes of delegation tokens. Each names the token's owner, and has the token's id but never its HMAC.
+//!
+//! They go into the history of administrative changes. `describe` adds a request's change to `pending` before the
+//! request is handled, and `settle` records it with the outcome in the response.
 
 use activity_reports::changes::{action, kind};
 use request_path::request::{Context, PendingChanges};
@@ -17,19 +20,20 @@ impl Administrative for CreateDelegationTokenRequest {
             Some(name) => format!("{}:{name}", self.owner_principal_type.as_deref().unwrap_or_default()),
             None => context.principal().map(ToString::to_string).unwrap_or_default(),
         };
-        // `pending` collects entries for the history. A request with a single change uses the empty key.
+        // The first argument tells a request's changes apart, and is empty for a single one. The result is `None` only
+        // beyond the limit on the changes of one request.
         let Some(change) = pending.change("", action::CREATE, kind::TOKEN, &owner) else { return };
 
         let renewers =
             self.renewers.iter().map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
+        // The arguments are the field's name, its old value and its new one.
         change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|names| !names.is_empty()));
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         if response.error_code == 0 {
-            // Each attempt creates a token of its own.
-            // An earlier attempt may have reached a controller, so the history gets an unconfirmed entry for it. The
-            // timeout code gives that outcome.
+            // Each attempt creates a token of its own. If the request was repeated, an earlier attempt may have reached
+            // a controller, so the history gets an unconfirmed entry for it. The timeout code gives that outcome.
             if let Some(earlier) = pending.get("").cloned().filter(|_| pending.is_repeated()) {
                 pending.record(earlier, ErrorCode::RequestTimedOut.code());
             }
@@ -66,11 +70,13 @@ fn describe_existing(context: &Context, pending: &mut PendingChanges, action: &s
     let image = context.node.cluster.image();
     let token = context.node.tokens.find(hmac).and_then(|id| image.delegation_tokens().get(&id));
     let owner = token.map_or("", |token| token.0.owner.as_str());
+    // The change is added even for an unknown token, and then has no values.
     let Some((change, token)) = pending.change("", action, kind::TOKEN, owner).zip(token) else { return };
 
     let id = token.0.token_id.to_string();
     // `set_requested` keeps a value that does not change, so the entry shows which token it concerns.
     change.set_requested(ID, Some(id.clone()), Some(id));
+    // `settle_with_expiry` takes this value out again, and shows it only after a success.
     change.before.insert(EXPIRY.to_owned(), token.0.expiration_timestamp.to_string());
 }
 

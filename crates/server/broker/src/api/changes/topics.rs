@@ -1,4 +1,7 @@
-//! Changes of topics, their partitions and their records.
+//! Changes of topics, their partitions and their records, as entries for the cluster's history of changes.
+//!
+//! Before a request is handled, `describe` adds the changes that it wants to `pending`, with their values before and
+//! after. `settle` then records the outcome of each from the response.
 
 use activity_reports::changes::{Change, action, kind};
 use metadata::ConfigResource;
@@ -50,6 +53,7 @@ fn describe_creation(change: &mut Change, topic: &NewTopic) {
         None => (topic.num_partitions, i32::from(topic.replication_factor)),
     };
 
+    // `set` takes a key with its values before and after the change. `set_config` also hides secrets.
     change.set(PARTITIONS, None, Some(chosen(partitions)));
     change.set(REPLICATION_FACTOR, None, Some(chosen(replicas)));
     for config in &topic.configs {
@@ -126,6 +130,7 @@ impl Administrative for CreatePartitionsRequest {
         for topic in self.topics.iter().filter(|_| !self.validate_only) {
             let Some(change) = pending.change(&topic.name, "add-partitions", kind::TOPIC, &topic.name) else { return };
             let before = image.topic(&topic.name).map(|stored| stored.partitions.len().to_string());
+            // Unlike `set`, `set_requested` keeps equal values, because this node's metadata may be stale.
             change.set_requested(PARTITIONS, before, Some(topic.count.to_string()));
         }
     }
@@ -144,16 +149,19 @@ impl Administrative for DeleteRecordsRequest {
             // Kafka Streams deletes what it has read from these topics every 30 seconds, and never all records.
             let is_purge =
                 topic.name.ends_with("-repartition") && topic.partitions.iter().all(|partition| partition.offset >= 0);
-            // Such a purge is only counted, unless it is the connection's first for the topic or comes from a tool. A
-            // denied one gets an entry.
+            // So that such purges do not flood the history, they are only counted, for one entry an hour for each user.
+            // `is_routine` is false for the connection's first for the topic, and for a tool's. A denied purge gets an
+            // entry too.
             let is_routine = is_purge && context.is_routine(kind::TOPIC, &topic.name);
             if is_routine && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
                 context.count_routine(action::DELETE_RECORDS, kind::TOPIC, &topic.name);
                 continue;
             }
+            // `None` means that the request has more changes than the history records.
             let Some(change) = pending.change(&topic.name, action::DELETE_RECORDS, kind::TOPIC, &topic.name) else {
                 return;
             };
+            // The offsets are known only for partitions that have a replica on this broker.
             let local = context.node.broker().partitions.topic(&topic.name);
 
             for requested in &topic.partitions {
@@ -164,6 +172,7 @@ impl Administrative for DeleteRecordsRequest {
                     Some(partition) if requested.offset == -1 => partition.high_watermark(),
                     _ => before.map_or(requested.offset, |before| before.max(requested.offset)),
                 };
+                // This keeps the partition even if both values are equal. `settle` corrects them from the response.
                 change.set_requested(
                     &partition_key(requested.partition_index),
                     before.map(|offset| offset.to_string()),
@@ -266,7 +275,7 @@ impl Administrative for ElectLeadersRequest {
             change.set(&topic.topic, None, (!elected.is_empty()).then(|| list(&elected)));
         }
         // Without any elected leader, the outcome is the first real error. If no election was needed, that code keeps
-        // the request out of the history.
+        // the request out of the history, unless an earlier attempt may have reached a controller.
         if code == 0 && change.after.is_empty() {
             let not_needed = types::ErrorCode::ElectionNotNeeded.code();
             let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);

@@ -13,7 +13,7 @@ use super::Administrative;
 
 impl Administrative for InitProducerIdRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
-        // A producer that names its id aborts its own transaction.
+        // A producer that sends its producer id aborts its own transaction, which is not recorded.
         let Some(id) = self.transactional_id.as_deref().filter(|_| self.producer_id == -1) else { return };
         let Some(producer_id) = open_producer_id(context, id) else { return };
         // `pending` collects entries for the history. A request with a single change uses the empty key.

@@ -12,6 +12,8 @@ use wire::alter_partition_reassignments_request::Topic;
 use wire::alter_partition_reassignments_response::{Partition, Response};
 use wire::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
+/// Submits the reassignments to the controller, which accepts or rejects each partition separately. A partition without
+/// a list of replicas has its reassignment cancelled.
 pub(crate) async fn handle(
     context: Context,
     request: AlterPartitionReassignmentsRequest,
@@ -60,6 +62,7 @@ pub(crate) async fn handle(
         }
         // The controller returned the result of another command, which only a bug can cause.
         Ok(_) => rejected(&requested_topics, ErrorCode::UnknownServerError),
+        // The whole command has failed, for example with NOT_CONTROLLER.
         Err(code) => rejected(&requested_topics, code),
     }
 }

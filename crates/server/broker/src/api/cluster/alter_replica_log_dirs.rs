@@ -38,8 +38,8 @@ pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }
 }
 
-/// Starts moving one replica, and returns whether the move could start. `target` is the directory's index in
-/// `log.dirs`, or `None` if the path is not there.
+/// Starts moving one replica, and returns the partition's error code. `target` is the directory's index in `log.dirs`,
+/// or `None` if the path is not there.
 fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i32) -> ErrorCode {
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
     let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));

@@ -17,7 +17,9 @@ use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 use crate::api::{supported_rows, telemetry};
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    // Vltava nodes send the failure detector's probes and their fitness reports in tagged fields of this request.
+    // Vltava nodes send two messages of their own in tagged fields of this request, and the responses list no APIs. A
+    // probe comes from another node's failure detector, which checks that this node still responds. A fitness report
+    // tells a controller which problems keep the sender from working.
     if request.has_probe() {
         return super::probe::handle(&context, &request);
     }
@@ -34,8 +36,9 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         return ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() };
     }
 
-    // The software's name and version are counted in the metrics. A service may also name the user for whom it opened
-    // the connection, which appears in the history of changes.
+    // The software's name and version are counted in the metrics. In the tagged field `caller`, one of Vltava's
+    // services may also name the user for whom it opened the connection. That user appears in the cluster's history
+    // of changes (its audit log).
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
@@ -46,8 +49,10 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
 
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();
-    // The telemetry APIs are listed only while a client metrics subscription exists. The epoch of the finalized
-    // features is the metadata offset that this node has applied.
+    // A row is one API that this kind of listener supports. Its advertised range can start below the supported
+    // versions, as that of Produce does in Kafka. `CLIENT_SOFTWARE_NAME` is the name of Vltava's client library. The
+    // telemetry APIs are listed only while a client metrics subscription exists. The epoch of the finalized features is
+    // the metadata offset that this node has applied.
     let mut response = ApiVersionsResponse {
         api_keys: supported_rows(context.session.is_for_controllers())
             .iter()
@@ -77,7 +82,8 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         ..ApiVersionsResponse::default()
     };
 
-    // Another Vltava node learns from this flag that it may send requests that Apache Kafka does not support.
+    // `SOFTWARE_NAME` is what another Vltava node sends. It learns from this flag that it may send requests that Apache
+    // Kafka does not support.
     response.set_is_vltava(version >= 3 && request.client_software_name == SOFTWARE_NAME);
     response
 }

@@ -60,13 +60,15 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
         })
     });
 
-    // The value is a bit field of operations. `i32::MIN` is the protocol's value for one that was not requested.
+    // The value is a bit field of the caller's operations on the cluster, and is empty without Describe. `i32::MIN` is
+    // the protocol's value for one that was not requested.
     let operations = match request.include_cluster_authorized_operations {
         false => i32::MIN,
         true if context.allows(Operation::Describe, Resource::CLUSTER) => context.allowed_bits(Resource::CLUSTER),
         true => 0,
     };
-    // Every broker forwards to the active controller, so clients are given an active broker as the controller.
+    // Clients cannot reach the controller, but every broker forwards to it. So the response names this broker as the
+    // controller, or another one if this one is fenced or shutting down.
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: context.node.cluster_id.clone(),

@@ -25,6 +25,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         topics.flat_map(|topic| topic.partitions.into_iter().map(move |number| (topic.topic.clone(), number))).collect()
     });
     let local = &context.node.broker().partitions;
+    // A requested partition without a replica on this broker is left out, without an error.
     let partitions = match wanted {
         Some(wanted) => wanted.iter().filter_map(|(topic, number)| local.topic(topic)?.partition(*number)).collect(),
         None => local.all(),
@@ -33,6 +34,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
     // The replicas by the index of their directory, and then by topic.
     let mut by_directory: BTreeMap<usize, BTreeMap<&str, Vec<Partition>>> = BTreeMap::new();
     for partition in &partitions {
+        // For the current replica, the protocol defines the lag as the distance of its log end to the high watermark.
         let described = Partition {
             partition_index: partition.number(),
             partition_size: partition.size_on_disk() as i64,
@@ -45,7 +47,8 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         };
         add_replica(partition.directory(), described);
 
-        // A move to another directory builds a copy there, which Kafka calls the future replica.
+        // A move to another directory builds a copy there, which Kafka calls the future replica. `progress` has the
+        // size and the end offset of that copy.
         if let Some(moving) = context.node.broker().moves.under_way(partition) {
             let future = Partition {
                 partition_index: partition.number(),
@@ -63,6 +66,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         // If the space cannot be read, both sizes are -1.
         let space = directory.space().ok();
         let offline = directory.is_offline();
+        // A cordoned directory takes no new replicas.
         DirectoryResult {
             error_code: if offline { ErrorCode::KafkaStorageError.code() } else { 0 },
             log_dir: directory.path().display().to_string().into(),

@@ -1,8 +1,8 @@
 //! ElectLeaders (43), versions 0–2: gives leadership to the preferred replica, or to any replica that is left
 //! (KIP-460).
 //!
-//! Behaviour: `null` partitions mean all, and the response then lists only those that changed. A partition that already
-//! has the right leader gets ELECTION_NOT_NEEDED. Version notes: 0 supports only the preferred election. Authorization:
+//! Behaviour: `null` partitions mean all, and the response then omits those that need no election. A named partition
+//! that needs none gets ELECTION_NOT_NEEDED. Version notes: 0 supports only the preferred election. Authorization:
 //! Alter on the cluster.
 
 use metadata::controller::{ElectLeaders, ElectionType, TopicPartitions};
@@ -26,6 +26,8 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
         topics.map(|t| TopicPartitions { name: t.topic.clone(), partitions: t.partitions.clone() }).collect()
     });
     let command = Command::ElectLeaders(ElectLeaders { election_type, partitions });
+    // This submits the command to this node's controller. If a broker has tried to forward the request to the active
+    // controller and failed, it returns that error instead.
     match context.ask_controller(command).await {
         Ok(Answer::ElectLeaders(topics)) => {
             let results = topics.into_iter().map(|topic| ReplicaElectionResult {
@@ -47,6 +49,7 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
         }
         // Only a bug can make the controller return the result of another command.
         Ok(_) => rejected(&context, &request, ErrorCode::UnknownServerError),
+        // The controller has returned no decision, for example because it is not the active one (NOT_CONTROLLER).
         Err(code) => rejected(&context, &request, code),
     }
 }

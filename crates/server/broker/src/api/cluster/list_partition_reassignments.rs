@@ -18,12 +18,15 @@ pub(crate) async fn handle(
         return ListPartitionReassignmentsResponse { error_code, ..ListPartitionReassignmentsResponse::default() };
     }
 
+    // `None` requests all topics.
     let asked: Option<Vec<TopicPartitions>> = request.topics.map(|topics| {
         let topics = topics.into_iter();
         topics.map(|topic| TopicPartitions { name: topic.name, partitions: topic.partition_indexes }).collect()
     });
 
     let mut topics: Vec<Topic> = Vec::new();
+    // The image is this broker's copy of the metadata. A requested partition is left out if it does not exist or is not
+    // being reassigned.
     for ongoing in list_partition_reassignments(&context.node.cluster.image(), asked.as_deref()) {
         let partition = Partition {
             partition_index: ongoing.partition,

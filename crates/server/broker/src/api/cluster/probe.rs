@@ -1,4 +1,5 @@
-//! A probe of the failure detector, in a tagged field of ApiVersions. The response lists no APIs.
+//! A probe of the failure detector, in a tagged field of ApiVersions. The response lists no APIs. Nodes send probes
+//! periodically, to notice a dead node before Kafka's timeouts do.
 //!
 //! Authorization: ClusterAction on the cluster.
 
@@ -21,7 +22,7 @@ fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<ProbeRespo
     let request = &request.probe().map_err(|_| ErrorCode::InvalidRequest)?;
     let node = &context.node;
 
-    // An outdated address can lead to another node.
+    // An outdated address can lead to another cluster, to another node than the target, or back to the sender.
     if request.cluster_id != node.cluster_id {
         return Err(ErrorCode::InconsistentClusterId);
     }
@@ -29,11 +30,12 @@ fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<ProbeRespo
         return Err(ErrorCode::InvalidRequest);
     }
 
+    // On a broker listener, a probe only checks that the advertised address is reachable.
     if !context.session.is_for_controllers() {
         return node.detector.probed(Role::Broker, request);
     }
-    // The controller watches this connection. If a broker closes all such connections, it is fenced without waiting for
-    // its session to expire.
+    // The closure runs only for the connection's first probe, and counts the connection as a sign that the sender is
+    // alive. A broker that closes all such connections is fenced without waiting for its session to expire.
     context.session.peer().shows_presence(|| node.liveness.attach(request.node_id));
     node.detector.probed(Role::Controller, request)
 }

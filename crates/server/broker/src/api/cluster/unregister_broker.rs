@@ -13,6 +13,8 @@ pub(crate) async fn handle(context: Context, request: UnregisterBrokerRequest) -
     } else if request.broker_id == context.node.id {
         (ErrorCode::InvalidRequest, Some(Str::from("this broker is running: stop it first")))
     } else {
+        // The command goes to this node's own controller. `Err` means that no decision is known, for example because
+        // forwarding has failed or this is not the active controller. A refusal is the controller's rejection.
         match context.ask_controller(Command::UnregisterBroker(request.broker_id)).await {
             Ok(Answer::UnregisterBroker(Ok(()))) => (ErrorCode::None, None),
             Ok(Answer::UnregisterBroker(Err(refusal))) => (refusal.code, Some(refusal.message)),

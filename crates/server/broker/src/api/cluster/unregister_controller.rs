@@ -12,6 +12,8 @@ pub(crate) async fn handle(context: Context, request: UnregisterControllerReques
     let (error_code, error_message) = if !context.allows(Operation::Alter, Resource::CLUSTER) {
         (ErrorCode::ClusterAuthorizationFailed.code(), None)
     } else {
+        // A broker forwards the request before this handler runs. `ask_controller` submits the command to this node's
+        // controller and waits for its commit, or returns the error of a failed forwarding.
         match context.ask_controller(Command::UnregisterController(id)).await {
             // The flag says whether the controller was registered.
             Ok(Answer::UnregisterController(Ok(true))) => (ErrorCode::None.code(), None),
@@ -20,7 +22,9 @@ pub(crate) async fn handle(context: Context, request: UnregisterControllerReques
                 (UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED, Some(message.into()))
             }
             Ok(Answer::UnregisterController(Err(refusal))) => (refusal.code.code(), Some(refusal.message)),
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => (ErrorCode::UnknownServerError.code(), None),
+            // The controller has returned no decision, for example because it is not the active one (NOT_CONTROLLER).
             Err(code) => (code.code(), None),
         }
     };

@@ -50,7 +50,7 @@ async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_onl
     // A second entry for `kraft.version` stays in the list, and the controller rejects it.
     if let Some(index) = updates.iter().position(|update| update.feature == KRAFT_VERSION) {
         let of_quorum = updates.remove(index);
-        // The quorum's upgrade cannot be undone, so the controller validates the other updates first.
+        // The quorum's upgrade cannot be undone, so the controller first validates the other updates in a dry run.
         let is_dry_run = true;
         submit(context, updates.clone(), is_dry_run).await?;
         upgrade_quorum(context, &of_quorum, validate_only).await?;
@@ -62,6 +62,7 @@ async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_onl
 async fn submit(context: &Context, updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
     match context.ask_controller(Command::UpdateFeatures(UpdateFeatures { updates, validate_only })).await {
         Ok(Answer::UpdateFeatures(result)) => result.map_err(|Refusal { code, message }| (code, Some(message))),
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => Err((ErrorCode::UnknownServerError, None)),
         Err(code) => Err((code, None)),
     }

@@ -21,10 +21,12 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
     // The valid resources in two forms: as a command for this node's controller, and as a request for a remote one.
     let mut to_submit = Vec::new();
     let mut to_forward = Vec::new();
+    // True if the request came to a broker listener, and the active controller is another node.
     let forwards = context.forwards();
     // The flag marks a response that the controller's result still has to replace.
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
-    // Validate the node's settings only once, even if the request names it repeatedly.
+    // The result of `trial` below. It is computed only once, even if the request names this node repeatedly, because
+    // the controller rejects a repeated resource anyway.
     let mut node_check = None;
 
     for resource in request.resources {
@@ -34,6 +36,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
 
+        // `check_alterable` rejects log levels and unknown resource types. With `check_node`, a broker rejects the
+        // configs of another broker.
         let mut verdict = authorize(&context, Operation::AlterConfigs, kind, &name)
             .and_then(|()| check_alterable(kind))
             .and_then(|()| check_node(&context, kind, &name));
@@ -45,7 +49,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
                 verdict.and_then(|()| check_schema_validation(&context.node, &whole.resource, key, value.as_ref()));
         }
 
-        // If the resource is this node, it tries the TLS settings against its own files.
+        // If the resource is this node, `trial` checks the TLS settings and cordoned directories against the node's own
+        // files. It skips a request that another broker has forwarded to this node's controller.
         if verdict.is_ok() && trial::is_due(&context, &whole.resource) {
             verdict = match node_check {
                 Some(before) => before,
@@ -55,8 +60,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         }
 
         if verdict.is_ok() {
-            // Reject a change that would lose records which are only in the object store. The closure gives the configs
-            // after the change: this API replaces all of them.
+            // This rejects the end of a topic's tiered storage if records are only in the object store. The closure
+            // turns the present configs into the requested ones, and this API replaces all of them.
             let given =
                 whole.configs.iter().filter_map(|(key, value)| Some((key.to_string(), value.as_ref()?.to_string())));
             let given = given.collect();
@@ -71,7 +76,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         }
     }
 
-    // A remote controller responds for the valid resources, and the local rejections are appended.
+    // A remote controller responds for the valid resources, and the local rejections are appended. `forward` returns
+    // `None` if this node handles the request itself, or if the forwarding has failed.
     let remote =
         AlterConfigsRequest { resources: to_forward, validate_only: request.validate_only, ..Default::default() };
     if !remote.resources.is_empty()
@@ -83,8 +89,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         return response;
     }
 
-    // This node is the active controller, or forwarding has failed, in which case `ask_controller` returns that error.
-    // `failure` is the error of each resource without a result.
+    // `ask_controller` submits to this node's controller, or returns the error of a failed forwarding. `failure` is the
+    // error of each resource without a result.
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !to_submit.is_empty() {
@@ -92,6 +98,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             Command::AlterConfigs(AlterConfigs { resources: to_submit, validate_only: request.validate_only });
         match context.ask_controller(command).await {
             Ok(Answer::AlterConfigs(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }
@@ -105,6 +112,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         }
         let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
+            // For a node's config in a request that was sent to a broker, INVALID_CONFIG becomes INVALID_REQUEST.
             Some(Err(refusal)) => Some(as_broker_error(&context, ConfigResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };

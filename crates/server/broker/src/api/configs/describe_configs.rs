@@ -30,7 +30,8 @@ const MAX_UNCONFIGURED_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let mut unset_groups = 0;
-    // The response must fit into the memory for large work. The resources beyond that fail.
+    // The response may take as much memory as one large piece of work (see `vltava.work.memory.bytes`). Once that is
+    // used up, the remaining resources fail.
     let mut bytes_left = context.node.memory.work.large_limit().bytes();
     // A topic's lineage is its history of restores and mirrors, which is shown as read-only entries.
     let lineage = Lineage::default();
@@ -70,7 +71,8 @@ fn memory(config: &Config) -> usize {
     ELEMENT_BYTES + 2 * texts
 }
 
-/// Describes one resource. `unset_groups` counts the request's groups that have no configs of their own.
+/// Describes one resource, or fails with an error code and a message. `unset_groups` counts the request's groups that
+/// have no configs of their own. `lineage` supplies the read-only entries about a topic's restores and mirrors.
 fn describe(
     context: &Context,
     asked: &Asked,
@@ -104,17 +106,19 @@ fn describe(
             .filter(|name| wanted(name))
     };
 
+    // A `Resolved` is a key's effective value with its source and synonyms. `set_for` gives a resource's dynamic
+    // configs.
     let resolved: Vec<Resolved> = match kind {
         ConfigResourceType::TOPIC => {
             if types::validate_topic_name(&asked.resource_name).is_err() {
                 return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
-            // A value that only follows from another config is shown as a default, so that tools do not keep removing
-            // it.
+            // `diskless.enable` can imply `remote.storage.enable`. That value is shown as a default, so that tools
+            // which reconcile configs do not keep removing it.
             let set = remote_storage::topic_rules::without_implied(set_for(&image, &resource));
-            // Some keys are listed only if the topic sets them, so that the list equals Kafka's on a node without an
-            // object store.
+            // `lists` is false for Confluent's keys, which tools take as a sign of Confluent's server. Without an
+            // object store it is also false for the diskless keys, so that the list equals Kafka's.
             let is_listed = |name: &&str| {
                 set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
             };
@@ -131,7 +135,8 @@ fn describe(
             set.filter_map(|name| config::resolve_broker(name, &layers)).map(as_set_for_all).collect()
         }
         ConfigResourceType::BROKER => {
-            // Reject `+1` and `01`. Otherwise many different names would each get the same long response.
+            // The name is compared as text, which rejects `+1` and `01`. Otherwise one request could get the same long
+            // response under many different names.
             if asked.resource_name.as_str() != node.id.to_string() {
                 let message = format!("this is broker {}; send the request to broker {}", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
@@ -185,6 +190,7 @@ fn as_in_force(mut resolved: Resolved, settings: &Settings) -> Resolved {
     if resolved.name == request_memory && resolved.source == config::Source::Default {
         // Its default also follows the limit for connections.
         resolved.value = Some(settings.get_long(request_memory).to_string());
+    // `in_force` has a value only for a key that the budget affects.
     } else if let Some(held) = resolved.value.as_deref().and_then(|value| settings.in_force(&resolved.name, value)) {
         resolved.value = Some(held.to_string());
     }

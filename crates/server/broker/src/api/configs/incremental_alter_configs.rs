@@ -35,12 +35,14 @@ pub(crate) async fn handle(
     // The valid resources in two forms: as a command for this node's controller, and as a request for a remote one.
     let mut to_submit = Vec::new();
     let mut to_forward = Vec::new();
+    // True if the active controller is another node.
     let forwards = context.forwards();
     // The flag marks a response that the controller's result still has to replace.
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let kind = resource.resource_type;
         let name = resource.resource_name.clone();
+        // `changes` consumes the resource, but a forwarded request needs it in its original form.
         let copy = forwards.then(|| resource.clone());
         let is_repeated = occurrences[&(kind, name.clone())] > 1;
         // `Ok(Some(_))` has changes for the controller, and `Ok(None)` means that this node has handled the resource.
@@ -62,7 +64,8 @@ pub(crate) async fn handle(
         }
     }
 
-    // A remote controller responds for the valid resources, and the local results are appended.
+    // The active controller's response covers the valid resources, and the results that this node has decided are
+    // appended. `forward` returns `None` if this node is the active controller, or if forwarding has failed.
     let remote = IncrementalAlterConfigsRequest {
         resources: to_forward,
         validate_only: request.validate_only,
@@ -77,14 +80,15 @@ pub(crate) async fn handle(
         return response;
     }
 
-    // This node is the active controller, or forwarding has failed, in which case `ask_controller` returns that error.
-    // `failure` is the error of each resource without a result.
+    // `ask_controller` submits the changes to this node's controller. After a failed forwarding, it returns that error
+    // instead. `failure` is the error of each resource without a result.
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !to_submit.is_empty() {
         let changes = IncrementalAlterConfigs { resources: to_submit, validate_only: request.validate_only };
         match context.ask_controller(Command::IncrementalAlterConfigs(changes)).await {
             Ok(Answer::IncrementalAlterConfigs(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }
@@ -98,6 +102,7 @@ pub(crate) async fn handle(
         }
         let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
+            // If the client has sent a change of broker configs to a broker, INVALID_CONFIG becomes INVALID_REQUEST.
             Some(Err(refusal)) => Some(as_broker_error(&context, ConfigResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };
@@ -111,6 +116,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     let kind = ConfigResourceType(asked.resource_type);
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
     check_alterable(kind)?;
+    // A broker rejects a change of another broker's configs. A controller listener accepts it.
     check_node(context, kind, &asked.resource_name)?;
 
     let changes = asked.configs.into_iter().map(|config| {
@@ -140,7 +146,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     })
     .await?;
 
-    // If the resource is this node, it tries the TLS settings against its own files.
+    // If the resource is this node, it checks the TLS settings and cordoned directories against its own files.
     if trial::is_due(context, &changes.resource) {
         trial::of_changes(context, &changes).await?;
     }

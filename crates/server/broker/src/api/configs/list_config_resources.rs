@@ -26,6 +26,8 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
     let types: Vec<ConfigResourceType> = match (context.version(), request.resource_types.as_slice()) {
         (0, _) => vec![ConfigResourceType::CLIENT_METRICS],
         (_, []) => TYPES.to_vec(),
+        // Kafka adds a resource type only with a new version of this request, so an unknown type is a matter of the
+        // version.
         (_, asked) if asked.iter().any(|&code| !TYPES.contains(&ConfigResourceType(code))) => {
             return rejected(ErrorCode::UnsupportedVersion);
         }

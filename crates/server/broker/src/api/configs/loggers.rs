@@ -21,7 +21,7 @@ use request_path::request::Context;
 /// The config source of a level in responses: a dynamic broker logger config.
 const SOURCE: i8 = 6;
 
-/// Returns the requested loggers with their levels.
+/// Returns the requested loggers with their levels. The caller has authorized the request.
 pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Config>, Refused> {
     check_is_this_node(context, &asked.resource_name)?;
     let wanted = |name: &str| match asked.configuration_keys.as_deref() {
@@ -38,12 +38,15 @@ pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Confi
     Ok(described.collect())
 }
 
-/// Changes log levels. If any change is invalid, none is applied.
+/// Applies one resource of IncrementalAlterConfigs, whose name is the node's id and whose keys are loggers. If any
+/// change is invalid, none is applied.
 pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> Result<(), Refused> {
+    // For this type, the operation is checked on the cluster.
     authorize(context, Operation::AlterConfigs, ConfigResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
 
-    // Validate all changes before any is applied. `None` removes a logger's own level.
+    // Validate all changes before any is applied. `None` removes a logger's own level, so that it follows the enclosing
+    // module or `root` again. Of several changes to one logger, the last counts.
     let mut changes: BTreeMap<&str, Option<Level>> = BTreeMap::new();
     for config in &asked.configs {
         let name = config.name.as_str();
@@ -68,6 +71,7 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
             }
         };
 
+        // Any module path within one of Vltava's crates counts as existing, although `levels` does not list them all.
         if !context.node.loggers.exists(name) {
             let known: Vec<_> = context.node.loggers.levels().into_keys().collect();
             return invalid(format!("logger {name} does not exist; the loggers are {}", known.join(", ")));
@@ -75,6 +79,8 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
         changes.insert(name, level);
     }
 
+    // The number of loggers with their own level is limited, because each change rebuilds the log filter from all of
+    // them.
     if !context.node.loggers.has_room_for(changes.iter().filter(|(_, level)| level.is_some()).map(|(name, _)| *name)) {
         return Err((
             ErrorCode::PolicyViolation,

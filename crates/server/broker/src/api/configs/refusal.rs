@@ -36,6 +36,7 @@ pub(super) fn authorize(
 /// A broker accepts changes of its own configs and of the cluster-wide defaults. A controller accepts those of any
 /// node.
 pub(super) fn check_node(context: &Context, kind: ConfigResourceType, name: &str) -> Result<(), Refused> {
+    // `is_for_controllers` means that the request has arrived on a controller listener.
     let is_here = name.is_empty() || name.parse() == Ok(context.node.id) || context.session.is_for_controllers();
     if kind != ConfigResourceType::BROKER || is_here {
         return Ok(());
@@ -78,9 +79,9 @@ pub(super) fn as_broker_error(context: &Context, kind: ConfigResourceType, refus
     }
 }
 
-/// Rejects a change of a topic that would lose records which are only in the object store. Only a broker can ask the
-/// leaders.
-/// `change` turns the topic's present configs into the requested ones.
+/// Rejects the end of a topic's tiered storage if that would lose records which are only in the object store. Only a
+/// broker with an object store can check the replicas for those. `change` turns the topic's present configs into the
+/// requested ones.
 pub(super) async fn check_tiering(
     context: &Context,
     resource: &ConfigResource,
@@ -90,15 +91,17 @@ pub(super) async fn check_tiering(
     if resource.kind != ConfigResourceType::TOPIC || was_checked_by_sender(context) {
         return Ok(());
     }
-    // `None` unless the change deletes the topic's remote segments. Otherwise it says what could be lost: the keys of a
-    // compacted topic, or records that a full disk has evicted.
+    // `None` unless the change deletes the remote segments of a topic whose settings keep its data on the disks too.
+    // Otherwise it says what the disks may lack nevertheless: the keys of a compacted topic, or records whose local
+    // copies were deleted to free a full disk. `announced().1` is the published metadata image.
     let at_stake = ends_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
     // The second value is this broker's access to the object store, which a controller or a broker without a store
     // lacks.
     let checked = match (at_stake, node.broker.as_ref().and_then(|broker| broker.remote.as_ref())) {
         (Some(AtStake::Keys), Some(remote)) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
         (Some(AtStake::Records), Some(remote)) => Box::pin(remote.check_all_records_local(&resource.name)).await,
-        // Apache Kafka accepts this change, and its brokers must keep working with a controller of Vltava.
+        // Records that this node cannot check pass: Apache Kafka accepts that change, and its brokers must keep working
+        // with a controller of Vltava.
         (None, _) | (Some(AtStake::Records), None) => Ok(()),
         (Some(AtStake::Keys), None) => Err(format!(
             "the compacted topic {} may have keys that are only in the object store, and this node cannot check that; \

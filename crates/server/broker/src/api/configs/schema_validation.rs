@@ -1,7 +1,7 @@
 //! Rejects turning on a topic's schema validation while some node would not enforce it.
 //!
-//! A mirror does not pass this check, because it must keep the source's keys. The condition
-//! `schema-validation-missing` covers its topics, and the nodes that join later.
+//! A mirror skips this check, because it must copy the source topic's configuration. For its topics, and for nodes that
+//! join later, the health condition `schema-validation-missing` reports the problem instead.
 
 use broker_state::node::Node;
 use config::SchemaOptions;
@@ -10,7 +10,9 @@ use metadata::image::ConfigResourceType;
 use replica_manager::schemas::FEATURE;
 use types::{ErrorCode, Str};
 
-/// Checks one value that a request sets. One that the topic already has passes, so that its other keys can change.
+/// Checks one config that a request sets. Fails with INVALID_CONFIG if it turns on a topic's validation of the schema
+/// ids in records, and some node could not enforce that. A key that is already on passes, so that a request which
+/// repeats it can change the topic's other keys.
 pub(crate) fn check_schema_validation(
     node: &Node,
     resource: &ConfigResource,
@@ -21,7 +23,8 @@ pub(crate) fn check_schema_validation(
     if resource.kind != ConfigResourceType::TOPIC || !turns_on(value) {
         return Ok(());
     }
-    // The nodes that have not registered the feature for schema validation, each as a text such as `broker 2`.
+    // A broker registers `FEATURE` if it has a schema registry, and a controller if it knows the topic keys. These are
+    // the nodes that have not, each as a text such as `broker 2`.
     let lacking = node.nodes_without(FEATURE);
     if lacking.is_empty() || turns_on(node.cluster.image().config(resource, key)) {
         return Ok(());

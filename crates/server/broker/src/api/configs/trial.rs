@@ -1,5 +1,5 @@
-//! Validates this node's TLS settings before the controller stores them. After a successful response, clients must not
-//! get the old certificate.
+//! Validates this node's TLS settings and cordoned directories before the controller stores them. Settings that cannot
+//! be loaded would leave the old certificate in use, although the response has reported success.
 //!
 //! Only the node itself can validate them, because the files are on its machine. A listener is validated if the request
 //! names one of its keys, even with an unchanged value, which is how Kafka's operators announce a new file. So a broken
@@ -26,6 +26,7 @@ pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
 pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Result<(), Refused> {
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
     let own = BTreeMap::from_iter(given);
+    // These are the node's present dynamic settings.
     let before = set_for(&context.node.cluster.image(), &asked.resource);
     // The replacement removes the keys that it omits, so those concern their listeners too.
     let listener_security = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
@@ -34,7 +35,7 @@ pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Resu
 
 /// Validates the node's settings with these changes applied.
 pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Result<(), Refused> {
-    // Keep each key once, because the controller rejects duplicates.
+    // It does not matter which change of a repeated key is kept, because the controller rejects such a request.
     let changes: BTreeMap<&str, _> = asked.changes.iter().map(|change| (&change.name[..], change)).collect();
     let listener_security = concerned(context, changes.keys().copied());
     let mut own = set_for(&context.node.cluster.image(), &asked.resource);
@@ -88,11 +89,13 @@ async fn of(
     }
 
     let node = context.node.clone();
-    // The permit for slow work moves into the closure, so that it is held until the files have been read.
+    // Only one task at a time may do slow work on a blocking thread. The permit moves into the closure, so that it is
+    // held until the files have been read, even if this future is dropped.
     let permit = context.node.memory.work.reserve_blocking_thread().await;
     let tried = tasks::blocking(move || {
         let _permit = permit;
-        // No TLS key can be set cluster-wide. The controller rejects invalid values.
+        // `overlaid` applies the cluster-wide defaults and then `own` to the file's settings. The defaults can have no
+        // TLS key, so an empty map stands for them. Invalid values pass here, because the controller rejects them.
         let Ok(settings) = node.settings.overlaid(&BTreeMap::new(), &own) else { return Ok(()) };
         listener_security
             .iter()
@@ -101,6 +104,7 @@ async fn of(
     });
     match tried.await {
         Ok(tried) => tried.map_err(|reason| (ErrorCode::InvalidRequest, reason.into())),
+        // The blocking task has panicked or was cancelled.
         Err(_) => Err((ErrorCode::UnknownServerError, "the configuration could not be validated".into())),
     }
 }

@@ -1,6 +1,8 @@
 //! AllocateProducerIds (67), version 0: gives a broker a block of producer ids (KIP-730).
 //!
-//! A request with a tagged field changes a mirror, records the object store or calls the balancer instead.
+//! A request with one of Vltava's tagged fields does something else instead. It changes a mirror, which copies topics
+//! from another cluster, records which object store the cluster uses, or calls the balancer, which moves replicas
+//! between brokers.
 
 use metadata::controller::AllocateProducerIds;
 use metadata::image::StoreClaim;
@@ -10,12 +12,14 @@ use types::ErrorCode;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport};
 
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
-    // Vltava's nodes carry three requests of their own to the controller in tagged fields of this one.
+    // Each of the three helpers checks ClusterAction itself.
     if request.has_mirror_update() {
         let result = update_mirror(&context, &request).await;
         let error_code = super::code_of(&result);
         let error_message = result.err().map(|refusal| refusal.message).unwrap_or_default();
         let mut response = AllocateProducerIdsResponse { error_code, ..Default::default() };
+        // The response has no field for a message, so the report carries it. The report's presence also shows the
+        // broker that this controller supports mirrors.
         response.set_mirror_report(&MirrorReport { error_code, error_message, ..Default::default() });
         return response;
     }
@@ -35,7 +39,7 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
     }
 
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
-    // `pick` extracts this command's result from the controller's answer.
+    // `submit` checks ClusterAction, and `pick` extracts this command's result from the controller's answer.
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;
     let (producer_id_start, producer_id_len) = result.as_ref().map_or((0, 0), |block| (block.first, block.length));

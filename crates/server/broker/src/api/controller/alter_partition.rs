@@ -16,9 +16,11 @@ pub(crate) async fn handle(context: Context, request: AlterPartitionRequest) -> 
     let command =
         AlterPartition { broker_id: request.broker_id, broker_epoch: request.broker_epoch, topics: topics.collect() };
 
-    // `submit` checks ClusterAction, and `pick` extracts this command's result from the controller's answer.
+    // `submit` checks ClusterAction and passes the command to the controller. `pick` extracts this command's result
+    // from `Answer`, which has a variant for each kind of command.
     let pick = |answer| if let Answer::AlterPartition(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AlterPartition(command), pick).await;
+    // An error here is about the whole request, and the response then has no topics. `code_of` is 0 for a success.
     let error_code = super::code_of(&result);
 
     let topics = result.unwrap_or_default().into_iter().map(|topic| Topic {

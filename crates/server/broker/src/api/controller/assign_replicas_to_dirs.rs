@@ -18,9 +18,12 @@ pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsReques
     let broker_id = request.broker_id;
     let broker_epoch = request.broker_epoch;
     let command = AssignReplicasToDirs { broker_id, broker_epoch, directories: directories.collect() };
-    // `submit` checks ClusterAction, and `pick` extracts this command's result from the controller's answer.
+    // `submit` checks ClusterAction and passes the command to the controller. `pick` extracts this command's result
+    // from `Answer`, the enum of all commands' results.
     let pick = |answer| if let Answer::AssignReplicasToDirs(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AssignReplicasToDirs(command), pick).await;
+    // An error here is about the whole request, and the response then has no directories. Otherwise the code is NONE,
+    // and each partition has its own.
     let error_code = super::code_of(&result);
 
     let directories = result.unwrap_or_default().into_iter().map(|reported| Directory {

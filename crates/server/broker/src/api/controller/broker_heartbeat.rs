@@ -13,10 +13,11 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         return BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
     }
 
-    // The controller watches this connection. If a broker closes all such connections, it is fenced without waiting for
-    // its session to expire.
+    // The connection's first heartbeat attaches it to the broker, as a sign that the broker is alive. If a broker
+    // closes all such connections, it is fenced without waiting for its session to expire.
     context.session.peer().shows_presence(|| context.node.liveness.attach(request.broker_id));
-    // A Vltava broker can add a report on its logs in a tagged field.
+    // In a tagged field, a Vltava broker can report on its replicas that have no leader, so that the controller can
+    // compare their logs before it elects one.
     let report = report_tag::read(&request);
     // The controller's thread fills in `next_offset`, the position in the metadata log, when it runs the command.
     let command = BrokerHeartbeat {
@@ -30,6 +31,7 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         next_offset: 0,
     };
 
+    // `submit` runs the command on this node's controller, and `pick` extracts its result from the enum of all results.
     let pick = |answer| if let Answer::BrokerHeartbeat(result) = answer { Some(result) } else { None };
     match super::submit(&context, Command::heartbeat(command, report), pick).await {
         Ok(reply) => BrokerHeartbeatResponse {

@@ -13,6 +13,7 @@ use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 /// The limit on one node's listeners, features or log directories, which the metadata log stores permanently.
 pub(super) const MAX_ENTRIES: usize = 1_000;
 
+/// Submits the registration to the controller. The sender needs ClusterAction on the cluster.
 pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {
     let rejected = |code: ErrorCode| BrokerRegistrationResponse { error_code: code.code(), ..Default::default() };
     if let Err(code) = context.require_cluster_action() {
@@ -39,7 +40,9 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         maximum: feature.max_supported_version,
     });
 
-    // In a tagged field, a Vltava broker can name the epoch of the registration that it replaces.
+    // In a tagged field, a Vltava broker can name the epoch of the registration that it replaces. The controller
+    // rejects the request if another process has registered since, so that the delayed request of a dead process cannot
+    // displace its successor.
     let replacement = request.replacement();
     // The controller's thread fills in `next_offset`, the position in the metadata log, when it runs the command.
     let command = RegisterBroker {
@@ -54,19 +57,21 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         next_offset: 0,
     };
     let command = match replacement {
-        // The broker's logs are intact, although its previous process did not shut down cleanly.
+        // The broker's previous process did not shut down cleanly, but its logs pass their checks. Elections that
+        // compare the replicas' logs then trust them as after a clean shutdown.
         Some(replaced) if replaced.is_intact == Some(1) => Command::ReplaceIntactBroker(command, replaced.broker_epoch),
         Some(replaced) => Command::ReplaceBroker(command, replaced.broker_epoch),
         None => Command::RegisterBroker(command),
     };
 
+    // `submit` waits for the controller's decision, and `pick` extracts this command's result from it.
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };
     match super::submit(&context, command, pick).await {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
         // This only redirects the broker to the active controller, so it is not logged.
         Err(refusal) if refusal.code == ErrorCode::NotController => rejected(refusal.code),
         Err(refusal) => {
-            // The response has no field for the reason.
+            // The response has no field for the reason. `left_out` counts the lines that the rate limit has suppressed.
             static LINE: RateLimitedLog = RateLimitedLog::new();
             LINE.log(context.node.clock.monotonic(), |left_out| {
                 tracing::warn!(

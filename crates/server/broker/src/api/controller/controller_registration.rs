@@ -10,8 +10,9 @@ use wire::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use super::broker_registration::MAX_ENTRIES;
 
 pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequest) -> ControllerRegistrationResponse {
+    // The metadata log stores the listeners and features permanently, so their number is limited.
     if request.controller_id < 0 || request.listeners.len().max(request.features.len()) > MAX_ENTRIES {
-        // An unauthorized caller gets the authorization error first. For a valid request, `submit` checks that.
+        // An unauthorized caller gets the authorization error first. For a valid request, `submit` checks the ACL.
         let code = context.require_cluster_action().err().unwrap_or(ErrorCode::InvalidRegistration);
         return ControllerRegistrationResponse { error_code: code.code(), ..Default::default() };
     }
@@ -35,6 +36,7 @@ pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequ
         features: features.collect(),
     };
 
+    // `submit` passes the command to this node's controller, and extracts the result from its response with `pick`.
     let pick = |answer| if let Answer::RegisterController(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::RegisterController(command), pick).await;
     ControllerRegistrationResponse {

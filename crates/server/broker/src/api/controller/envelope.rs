@@ -34,6 +34,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     let row = crate::api::own_row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
 
     // A broker of Apache Kafka 3 forwards a request in its client's version, which Kafka 4 may have removed.
+    // `is_served` is true for such a version if Vltava still supports it.
     let is_removed = removed_versions::is_served(api, header.request_api_version);
     if !is_removed && !api.stable_versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
@@ -45,10 +46,13 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     let inner =
         Context::new(context.node.share(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
     let inner = inner.on_behalf_of(forwarded.clone());
+    // `call_removed` presents the request to the handler in a current version.
     let reply = if is_removed { row.call_removed(inner, body) } else { row.call(inner, body) };
     Ok((forwarded, reply))
 }
 
+/// Whether a broker may forward a client's request of this API to the active controller. An envelope with any other API
+/// fails with `INVALID_REQUEST`.
 fn is_forwardable(api: Api) -> bool {
     use Api::*;
     matches!(
@@ -77,7 +81,8 @@ fn is_forwardable(api: Api) -> bool {
     )
 }
 
-/// The header and body of the inner response; `None` if the inner request was malformed.
+/// The header and body of the inner response. `None` if there is no plain response in memory, as when the inner request
+/// was malformed and would close the connection.
 fn inner_response(answer: Answer) -> Option<Bytes> {
     match answer {
         // The throttle time is already in the inner response, and must not pause the broker's connection.
@@ -91,6 +96,7 @@ fn inner_response(answer: Answer) -> Option<Bytes> {
             // The envelope carries the response without the frame's length prefix.
             Some(frame.freeze().slice(LENGTH_SIZE..))
         }
+        // `Last` is a response after which the connection would close.
         Answer::Last(_) | Answer::Nothing | Answer::Close => None,
     }
 }

@@ -13,7 +13,9 @@ use metadata::{Answer, Command, Refusal};
 use request_path::request::Context;
 use types::ErrorCode;
 
-/// Authorizes and submits a command. `pick` extracts the result from its `Answer`.
+/// Authorizes a command, submits it to this node's controller, and waits until its records are committed. `pick`
+/// extracts the result from the controller's `Answer`. It returns `None` for the variant of another command, which only
+/// a bug can cause. A `Refusal` is an error code with a message.
 async fn submit<T>(
     context: &Context,
     command: Command,
@@ -23,6 +25,7 @@ async fn submit<T>(
     context.require_cluster_action().map_err(failed)?;
     // These commands take no share of the memory for administrative requests, so they never wait behind those.
     let no_memory_permit = None;
+    // The ignored value is the metadata offset that includes the command's effect.
     let (answer, _) = context.node.kraft.ask_controller(command, no_memory_permit).await.map_err(failed)?;
     pick(answer).unwrap_or_else(|| Err(failed(ErrorCode::UnknownServerError)))
 }

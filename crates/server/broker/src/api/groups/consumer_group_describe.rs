@@ -40,6 +40,7 @@ pub(crate) async fn handle(context: Context, request: ConsumerGroupDescribeReque
 
 /// Authorizes one group, and requests its description from its coordinator on this broker.
 async fn describe(context: &Context, group_id: Str) -> Group {
+    // The consumer protocol can be disabled by its feature or by the configuration.
     if !ask::serves_consumer_protocol(context) {
         return rejected(group_id, ErrorCode::UnsupportedVersion, None);
     }
@@ -73,11 +74,14 @@ fn to_group(context: &Context, group: ConsumerGroupDescription) -> Group {
     let target = members.iter().flat_map(|member| &member.target_assignment.topic_partitions);
     let named = assigned.chain(target.map(|topic| &topic.topic_name));
     let mut topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(named);
+    // Unlike `allows`, `would_allow` treats a denial as routine, and does not record it as a rejected request. The
+    // error does not name the topic, which the client may not see.
     if topics.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group has described topic(s) that the client is not authorized to describe.";
         return rejected(group.group_id, ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message)));
     }
 
+    // Kafka's assignment epoch is the group epoch for which the target assignment was computed.
     Group {
         group_id: group.group_id,
         group_state: Str::from_static(group.state.name()),

@@ -1,7 +1,8 @@
 //! ConsumerGroupHeartbeat (68), versions 0–1: the heartbeat of a member of a group with server-side assignment
 //! (KIP-848).
 //!
-//! Behaviour: the coordinator can delay a response that has no changes, as for `heartbeat`.
+//! Behaviour: the coordinator can delay a response that has no changes, and send it as soon as the member's assignment
+//! changes.
 //! Version notes: 1 topic patterns that the coordinator resolves, and member ids that clients generate (KIP-1082).
 //! Authorization: Read on the group, Describe on each topic that is named; a pattern matches only topics that the
 //! client may describe.
@@ -16,16 +17,19 @@ use wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::heartbeat;
 
+/// Authorizes the heartbeat, passes it to the group's coordinator, and returns the coordinator's response.
 pub(crate) async fn handle(
     context: Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Outcome<ConsumerGroupHeartbeatResponse> {
+    // The protocol needs the feature `group.version`, and `consumer` in `group.coordinator.rebalance.protocols`.
     if !ask::serves_consumer_protocol(&context) {
         return rejected(ErrorCode::UnsupportedVersion);
     }
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return rejected(ErrorCode::GroupAuthorizationFailed);
     }
+    // The list is null if the subscription has not changed since the last heartbeat.
     let names = request.subscribed_topic_names.iter().flatten();
     if names.into_iter().any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
         return rejected(ErrorCode::TopicAuthorizationFailed);
@@ -35,17 +39,21 @@ pub(crate) async fn handle(
     let group_id = request.group_id.detached();
     let member_id = request.member_id.detached();
     let command = Command::ConsumerHeartbeat(command(&context, request));
+    // `answered` waits for the response. If another request arrives on the connection, which could not overtake this
+    // one, it uses the two ids to make the coordinator end the delay.
     match heartbeat::answered(&context, group_id, member_id, command).await {
         // `held` is the time for which the coordinator has delayed the response. The request metrics leave it out.
         Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(to_response(answer), held),
         // `Done` is a result that has only an error code.
         Ok((Answer::Done(code), _)) | Err(code) => rejected(code),
+        // Any other result belongs to another command. Only a bug can cause it, and it gives UNKNOWN_SERVER_ERROR.
         Ok(_) => rejected(ask::UNEXPECTED),
     }
 }
 
 /// Converts the request for the coordinator. A rebalance timeout of -1 means that it is unchanged. `new_member_id` is
-/// for a member that joins without an id, and `is_own_client` means Vltava's client library.
+/// for a member that joins without an id. `is_own_client` means Vltava's client library, whose responses the
+/// coordinator may delay by default.
 fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
     // The partitions that the member says it has.
     let owned = request.topic_partitions.map(|topics| {
@@ -78,6 +86,7 @@ fn viewer(context: &Context) -> Viewer {
     let host = context.session.host();
     let Some(principal) = context.principal().cloned() else { return Viewer::new(|_| false) };
     Viewer::new(move |topic| {
+        // `now` returns the current authorizer, so each call sees the latest ACLs.
         authorization.now().decide(&principal, host, Operation::Describe, Resource::topic(topic)).allowed
     })
 }

@@ -51,6 +51,8 @@ async fn describe(context: &Context, group_id: Str) -> Group {
     }
 }
 
+/// Converts the coordinator's description to the response's entry. `rejected` supplies the id and the error code, which
+/// is NONE for a success.
 fn to_group(group: DescribedGroup) -> Group {
     // A missing group has a state too, which is "Dead".
     let has_state = matches!(group.error, ErrorCode::None | ErrorCode::GroupIdNotFound);

@@ -25,12 +25,13 @@ const SHARE: i8 = 2;
 const RECENT: Duration = Duration::from_millis(1_300);
 
 pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> Outcome<FindCoordinatorResponse> {
-    // librdkafka retries a failed OffsetCommit after `retry.backoff.ms`. If it learns the coordinator only after that,
-    // it fails the queued commit while it connects, discards the coordinator and starts again. Behind a parked fetch,
-    // every lookup would be that late. Other requests release no fetch, so an idle consumer cannot spin.
+    // This ends the wait of the connection's parked fetches. librdkafka retries a failed OffsetCommit after
+    // `retry.backoff.ms`. If it learns the coordinator only after that, it fails the queued commit while it connects,
+    // discards the coordinator and starts again. Behind a parked fetch, every lookup would be that late. Other requests
+    // release no fetch, so an idle consumer cannot spin.
     context.session.release_fetches();
     // If this broker has just lost its connection to another one, wait briefly until that is fenced, so that the
-    // response does not name a dead coordinator.
+    // response does not name a dead coordinator. The request metrics leave this `delay` out.
     let delay = context.node.lost_brokers.await_failover().await;
     Outcome::RespondDelayed(respond(&context, request).await, delay)
 }
@@ -64,6 +65,7 @@ async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoor
 /// coordinator, so that must open a second later. The client retries an error, whereas a delay could exceed its
 /// timeout.
 fn is_too_early_for_librdkafka(context: &Context) -> bool {
+    // A new connection gets the longer window, `GRACE_PERIOD`, which is 30 s.
     let is_new = || context.session.usage().age(context.node.clock.now_ms()) < RECENT;
     crate::api::transactions::needs_librdkafka_workarounds(context)
         && context.node.cluster.any_left_within(if is_new() { GRACE_PERIOD } else { RECENT })
@@ -100,6 +102,7 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
             return Err((ErrorCode::CoordinatorNotAvailable, "a broker has just left; retry"));
         }
         TRANSACTION => TRANSACTION_STATE,
+        // This key type exists from version 6 on.
         SHARE if context.version() >= 6 => {
             context.require_cluster_action().map_err(|code| (code, "only brokers may find a share coordinator"))?;
             ShareKey::parse(key).ok_or((ErrorCode::InvalidRequest, "the key must be group:topicId:partition"))?;
@@ -111,12 +114,14 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
         let code = auto_create(context, topic).await;
-        // The cluster has too few brokers for the topic, which the broker reports to the operator as a problem.
+        // The cluster has too few brokers for the topic. The note raises a health condition, whose remedy needs the
+        // topic's intended partitions and configs.
         if code == ErrorCode::InvalidReplicationFactor {
             survey::note_missing_topic(node, topic, &auto_create::topic(&node.settings, topic));
         }
         if !code.is_none() {
             static LINE: observe::RateLimitedLog = observe::RateLimitedLog::new();
+            // `left_out` is the number of lines that the rate limit has suppressed.
             LINE.log(
                 node.clock.monotonic(),
                 |left_out| tracing::warn!(topic, %code, left_out, "cannot create the coordinator's internal topic"),
@@ -126,8 +131,11 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
     }
 
     let image = node.cluster.image();
+    // If this broker's metadata still lacks the topic, `partition_of` returns 0 and there is no leader, so the lookup
+    // fails below. Otherwise it hashes the key as Kafka does.
     let partitions = image.topic(topic).map_or(0, |topic| topic.partitions.len());
     let leader = image.leader_of(topic, partition_of(key, partitions));
+    // The client gets the leader's address for the listener through which it has connected.
     let endpoint = leader.and_then(|leader| image.broker_endpoint(leader, context.session.listener()));
     match (leader, endpoint) {
         (Some(leader), Some(endpoint)) => Ok((leader, endpoint.host.clone(), endpoint.port.into())),

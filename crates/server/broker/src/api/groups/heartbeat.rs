@@ -24,6 +24,7 @@ pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> Outco
     let member_id = request.member_id.detached();
     match answered(&context, group_id, member_id, command(&context, request)).await {
         // `held` is the time for which the coordinator has delayed the response. The request metrics leave it out.
+        // `Done` has the error of a coordinator that was unloaded before it responded.
         Ok((Answer::Heartbeat(code) | Answer::Done(code), held)) => Outcome::RespondDelayed(response(code), held),
         Ok(_) => response(ask::UNEXPECTED).into(),
         // A member of a loading group cannot time out, because its session starts after the load.
@@ -32,23 +33,27 @@ pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> Outco
     }
 }
 
-/// The response to a heartbeat of either protocol, and the time for which the coordinator delayed it.
+/// Submits a heartbeat to the group's coordinator. Returns its response, and the time for which it was delayed.
+/// It serves both the classic and the consumer protocol, and fails if the coordinator cannot take the command.
 pub(super) async fn answered(
     context: &Context,
     group_id: Str,
     member_id: Str,
     heartbeat: Command,
 ) -> Result<(Answer, Duration), ErrorCode> {
-    // Count the connection's requests before the heartbeat starts, so that no later one is missed.
+    // `seen` counts the requests that have arrived on this connection, and `another_after` below waits for one more.
+    // It is read before the heartbeat starts, so that no later request is missed.
     let seen = context.session.arrivals();
+    // The coordinator has handled the command when `start` returns. `asked` is the handle for its response.
     let mut asked = ask::start(context, &group_id, heartbeat)?;
-    // The coordinator has not chosen to delay the response, which can then wait only for the log.
+    // The coordinator has not chosen to delay the response, which can then wait only for the commit of its records.
     if !asked.is_deferred {
         return Ok((asked.answer().await, Duration::ZERO));
     }
 
     let began = context.node.clock.monotonic();
     let held = || context.node.clock.monotonic().saturating_sub(began);
+    // `answered` waits like `answer`, but does not consume `asked`, which is needed below.
     tokio::select! {
         biased;
         answer = asked.answered() => return Ok((answer, held())),
@@ -62,6 +67,8 @@ pub(super) async fn answered(
     Ok((asked.answer().await, held()))
 }
 
+/// Converts the request. `is_own_client` means Vltava's client library, whose responses the coordinator may delay by
+/// default.
 fn command(context: &Context, request: HeartbeatRequest) -> Command {
     Command::Heartbeat(Heartbeat {
         group_id: request.group_id,

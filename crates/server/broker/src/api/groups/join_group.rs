@@ -48,6 +48,8 @@ fn command(context: &Context, request: JoinGroupRequest) -> Command {
     })
 }
 
+/// Converts the coordinator's result. Only the group leader gets the members, from whose metadata it computes the
+/// assignment.
 fn to_response(context: &Context, answer: JoinAnswer) -> JoinGroupResponse {
     let members = answer.members.into_iter().map(|member| Member {
         member_id: member.member_id,

@@ -26,23 +26,27 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
 
     let group_id = request.group_id.clone();
     let command = Command::Leave(LeaveGroup { group_id: request.group_id, members });
+    // `ask` submits the command to the group's coordinator, and waits for the result.
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Leave(answer)) => {
-            // The record of rebalances shows why members have left.
+            // The broker keeps a history of rebalances for the operator, which shows why members have left.
             let log = &context.node.broker().groups.counted().decisions.log;
-            // Before version 3, the request has no list of members.
+            // The results are in the order of the request. Before version 3, that has no list of members, and the added
+            // `None` is the single member's reason.
             let reasons = reasons.into_iter().chain([None]);
             for (member, reason) in answer.members.iter().zip(reasons).filter(|(member, _)| member.error.is_none()) {
                 if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                     log.left(&group_id, &member.member_id, &reason, context.node.clock.monotonic());
                 } else if !context.session.is_librdkafka() && !context.session.is_own_client() {
-                    // Some other clients send something else than their poll interval as the rebalance timeout.
-                    // aiokafka sends its session timeout, and Sarama has no poll interval.
+                    // Without a reason, the history may infer an exceeded `max.poll.interval.ms` from the member's
+                    // rebalance timeout. librdkafka and Vltava's client send that interval as the timeout, but others
+                    // need not: aiokafka sends its session timeout, and Sarama has no poll interval.
                     log.rebalances.forget_poll_interval(&group_id, &member.member_id);
                 }
             }
             to_response(answer, has_member_list)
         }
+        // Only a bug can make the coordinator return the result of another command.
         Ok(_) => rejected(ask::UNEXPECTED),
         Err(code) => rejected(code),
     }

@@ -12,8 +12,8 @@ use wire::{ListGroupsRequest, ListGroupsResponse};
 
 pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> ListGroupsResponse {
     let command = Command::List(ListGroups { states: request.states_filter, types: request.types_filter });
-    // Each led partition of the offsets topic has a coordinator. If one is loading or fails, the response has an error,
-    // and still lists the groups of the others.
+    // Each partition of `__consumer_offsets` that this broker leads has a coordinator. If one is loading or fails, the
+    // response has an error, and still lists the groups of the others.
     let (answers, loading) = context.node.broker().groups.ask_all(command).await;
     let mut error = if loading { ErrorCode::CoordinatorLoadInProgress } else { ErrorCode::None };
 
@@ -21,11 +21,14 @@ pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> List
     for answer in answers {
         match answer {
             Answer::List(Ok(listed)) => groups.extend(listed),
+            // `Done` is a result that has only an error code.
             Answer::List(Err(code)) | Answer::Done(code) => error = code,
+            // Only a bug can return the result of another command. The code is UNKNOWN_SERVER_ERROR.
             _ => error = request_path::api::groups::ask::UNEXPECTED,
         }
     }
 
+    // `would_allow` only filters: it does not count a denial as a rejected request.
     let sees_all = context.would_allow(Operation::Describe, Resource::CLUSTER);
     let groups = groups
         .into_iter()

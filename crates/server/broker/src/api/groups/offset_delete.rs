@@ -18,13 +18,17 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
         return rejected(ErrorCode::GroupAuthorizationFailed);
     }
 
+    // Each check counts in the audit log, so a topic is checked once and not for each partition.
+    let names = request.topics.iter().map(|topic| &topic.name);
+    let denied: BTreeSet<_> = names.filter(|name| !context.allows(Operation::Read, Resource::topic(name))).collect();
+
     let image = context.node.cluster.image();
-    // A mirror would restore the offsets of these topics from its source cluster.
+    // A mirror copies the group's offsets for these topics from another cluster, and would bring deleted ones back.
     let mut mirrored: BTreeSet<_> = request.topics.iter().map(|topic| &topic.name).collect();
     mirrored.retain(|topic| mirrors::mirror_of_group(&image, &request.group_id, Some(topic)).is_some());
     // The error with which this broker rejects a partition before it reaches the coordinator.
     let refusal = |topic: &Asked, partition: i32| {
-        if !context.allows(Operation::Read, Resource::topic(&topic.name)) {
+        if denied.contains(&topic.name) {
             Some(ErrorCode::TopicAuthorizationFailed)
         } else if image.partition(&topic.name, partition).is_none() {
             Some(ErrorCode::UnknownTopicOrPartition)
@@ -35,12 +39,15 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
         }
     };
 
+    // The coordinator gets only the other partitions. It rejects those of topics to which the group subscribes.
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
         (topic.name.clone(), partitions.filter(|&partition| refusal(topic, partition).is_none()).collect::<Vec<_>>())
     });
     let asked: Vec<_> = asked.filter(|(_, partitions)| !partitions.is_empty()).collect();
     let command = Command::DeleteOffsets(DeleteOffsets { group_id: request.group_id.clone(), topics: asked });
+    // `ask` runs the command on the group's coordinator. `UNEXPECTED` is UNKNOWN_SERVER_ERROR, for a result that does
+    // not match its command, which only a bug can cause.
     let answer = match ask::ask(&context, &request.group_id, command).await {
         Ok(Answer::DeleteOffsets(answer)) if answer.error.is_none() => answer,
         Ok(Answer::DeleteOffsets(answer)) => return rejected(answer.error),

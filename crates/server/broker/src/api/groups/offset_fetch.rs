@@ -27,6 +27,7 @@ pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> Off
         for chunk in named.chunks(AT_ONCE) {
             let fetches = chunk.iter().map(|&asked| fetch(&context, wanted(asked), request.require_stable));
             let fetches: Vec<_> = fetches.collect();
+            // `together` starts all fetches before it awaits any, and keeps their order.
             groups.extend(together(fetches).await.into_iter().map(to_group));
         }
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
@@ -118,7 +119,8 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     }
 
     if let Some(mut topics) = group.topics.take() {
-        // Keep only the first occurrence of each partition.
+        // Keep only the first occurrence of each partition, also if its topic is listed twice. `of` returns the set of
+        // a topic's partitions so far.
         let mut seen = Seen::default();
         for topic in &mut topics {
             let seen = seen.of((topic.name.clone(), topic.topic_id));
@@ -127,7 +129,8 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
 
         let (visible, hidden) = visible(context, topics);
         group.topics = Some(visible);
-        // A failed group lists no topics, so the rejected ones are added only after a success.
+        // `hidden` has the error results of the unknown and unauthorized topics. A failed group lists no topics, so
+        // they are added only after a success.
         let mut fetched = fetch_group(context, group, require_stable).await;
         if fetched.error.is_none() {
             fetched.topics.extend(hidden);
@@ -135,7 +138,7 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
         return fetched;
     }
 
-    // The request asks for all topics.
+    // The request is for all topics. The coordinator returns their names, which are authorized afterwards.
     let mut fetched = fetch_group(context, group, require_stable).await;
     fetched.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
     name_by_id(context, &mut fetched);

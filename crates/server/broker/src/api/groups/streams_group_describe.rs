@@ -71,6 +71,7 @@ async fn describe(context: &Context, group_id: &Str) -> Result<StreamsGroupDescr
     Ok(group)
 }
 
+/// Converts a description. The coordinator always uses the sticky assignor.
 fn to_group(group_id: Str, group: StreamsGroupDescription) -> Group {
     let subtopologies = Some(group.subtopologies.into_iter().map(to_subtopology).collect());
     Group {
@@ -137,6 +138,7 @@ macro_rules! tasks {
 }
 
 /// Converts a member, with the tasks that it has and those that the target assignment gives it.
+/// Warm-up tasks are not supported, so their lists stay empty. So do the task offsets, which the description lacks.
 fn to_member(member: StreamsMemberDescription) -> response::Member {
     let metadata = member.metadata;
     let endpoint = metadata.user_endpoint.map(|endpoint| response::UserEndpoint {

@@ -81,7 +81,8 @@ fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<re
 
     let groups = &node.broker().groups;
     let partitions = image.topic(CONSUMER_OFFSETS)?.partitions.len();
-    // Remove the tags that the member has. There is no status if the group or the member is not found here.
+    // Remove the tags that the member has. `ledger` is the state of the group's coordinator. There is no status if that
+    // is not loaded here, or does not know the group or the member.
     for key in
         groups.look_at(group_id, partitions, |ledger, _| ledger.streams_group(group_id)?.client_tag_keys(member_id))?
     {
@@ -100,7 +101,9 @@ fn failed(error: ErrorCode, message: Option<&'static str>) -> StreamsHeartbeatAn
 }
 
 /// Checks the permissions, and the fields that the coordinator does not get.
+/// The error is the code and the optional message for the response.
 fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<(), (ErrorCode, Option<&'static str>)> {
+    // The protocol needs the feature `streams.version` and an entry in `group.coordinator.rebalance.protocols`.
     if !ask::serves_streams_protocol(context) {
         return Err((ErrorCode::UnsupportedVersion, Some(ask::STREAMS_DISABLED)));
     }
@@ -108,6 +111,7 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
 
+    // A member sends its topology only when it joins, so other heartbeats have no topics to authorize.
     let subtopologies = || request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = subtopologies().flat_map(|subtopology| {
         let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
@@ -123,10 +127,11 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
 
-    // Each violation is a condition with its message, and the first one that holds is reported.
+    // A null task list means that it is unchanged since the member's last heartbeat.
     let lists = [request.active_tasks.is_some(), request.standby_tasks.is_some(), request.warmup_tasks.is_some()];
     let active: usize = request.active_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
     let standby: usize = request.standby_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
+    // Each violation is a condition with its message, and the first one that holds is reported.
     let violations = [
         (request.warmup_tasks.iter().flatten().next().is_some(), "Warm-up tasks are not supported."),
         (
@@ -152,6 +157,7 @@ async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> Str
         standby: standby.into_iter().flat_map(|ids| tasks(ids.subtopology_id, ids.partitions)).collect(),
     });
 
+    // `is_own_client` is true for `vltava-client`, which may get shorter heartbeat intervals.
     let heartbeat = StreamsHeartbeat {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
@@ -224,7 +230,8 @@ fn to_stored(topology: Topology) -> StreamsGroupTopologyValue {
     StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies: subtopologies.collect(), ..Default::default() }
 }
 
-/// Creates internal topics and returns the first failure. Later heartbeats create those beyond `AT_ONCE`.
+/// Creates internal topics concurrently and returns the first failure. It creates at most `AT_ONCE`, and leaves the
+/// others to later heartbeats.
 async fn create_topics(context: &Context, topics: Vec<InternalTopic>) -> Option<String> {
     if topics.is_empty() {
         return None;
@@ -237,6 +244,7 @@ async fn create_topics(context: &Context, topics: Vec<InternalTopic>) -> Option<
 /// Creates one internal topic with the member's permissions. The error is a sentence for the member's status.
 async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), String> {
     let name = topic.name;
+    // Either permission suffices. `would_allow` does not record a denial on the cluster as a rejected request.
     if !context.would_allow(Operation::Create, Resource::CLUSTER)
         && !context.allows(Operation::Create, Resource::topic(&name))
     {

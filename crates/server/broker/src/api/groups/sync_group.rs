@@ -18,9 +18,11 @@ pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncG
     if context.version() >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         return rejected(ErrorCode::InconsistentGroupProtocol);
     }
-    // The group leader may take minutes. Copy the id, so that the request's buffer is freed meanwhile.
+    // The response waits for the group leader's assignment, which may take minutes. `detached` copies the id, so that
+    // the request's buffer is freed meanwhile.
     let group_id = request.group_id.detached();
     let command = command(request);
+    // `ask` runs the command on the group's coordinator, and fails if this broker cannot act as that.
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Sync(answer)) => SyncGroupResponse {
             error_code: answer.error.code(),

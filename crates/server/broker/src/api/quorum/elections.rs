@@ -2,8 +2,10 @@
 //!
 //! Version notes: Vote 2 has pre-votes (KIP-996). Authorization: ClusterAction on the cluster.
 //!
-//! In each handler, `sender` is the summary of its metadata log that a Vltava peer adds in a tagged field. `serve`
-//! authorizes the request and passes it to the quorum, and the closure returns `None` for a response of the wrong type.
+//! In each handler, `sender` is the summary of its metadata log that a Vltava peer adds in a tagged field, by which the
+//! quorum recognizes an unrelated log. Apache Kafka sends none. `serve` authorizes the request and passes it to the
+//! quorum's state machine. It responds with `top_level_error` if that fails, or if `from_wire` could not convert the
+//! request. The closure returns `None` for a response of the wrong type, which gives UNKNOWN_SERVER_ERROR.
 
 use quorum::message::{self, LogSummary, Request, Response};
 use request_path::request::{Context, Outcome};
@@ -22,6 +24,7 @@ pub(crate) async fn vote(context: Context, request: VoteRequest) -> Outcome<Vote
     .await
 }
 
+/// Handles a newly elected leader's announcement of its epoch.
 pub(crate) async fn begin_epoch(
     context: Context,
     request: BeginQuorumEpochRequest,

@@ -25,11 +25,16 @@ pub(crate) async fn remove(context: Context, request: RemoveRaftVoterRequest) ->
     }
 }
 
+/// Handles a voter's update of its listeners. The outcome is a response, or the closing of the connection if the
+/// quorum's thread has ended or is overloaded.
 pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) -> Outcome<UpdateRaftVoterResponse> {
-    // A Vltava peer adds a summary of its metadata log in a tagged field. `serve` checks ClusterAction and passes the
-    // request to the quorum.
+    // A Vltava peer adds a summary of its metadata log in a tagged field, by which the quorum recognizes a peer with an
+    // unrelated log. Apache Kafka sends none.
     let sender = request.log_summary().and_then(LogSummary::decode);
+    // `serve` takes a `Result` for requests whose conversion can fail, which this one's cannot.
     let request = Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)));
+    // `serve` checks ClusterAction and passes the request to the quorum. `top_level_error` builds the response for a
+    // rejection, and the closure's `None` becomes UNKNOWN_SERVER_ERROR.
     serve(&context, sender, request, message::UpdateVoterResponse::top_level_error, |response| match response {
         Response::UpdateVoter(response) => Some(response.to_wire()),
         _ => None,

@@ -30,13 +30,15 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition_index));
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                // The catalog topic lists the segments in the object store, and is protected like Kafka's internal
-                // topics.
+                // `CATALOG_TOPIC` lists the segments in the object store. It is protected like Kafka's internal topics.
                 _ if types::is_internal(&topic.name) || topic.name == CATALOG_TOPIC => {
                     Err(ErrorCode::InvalidTopicException)
                 }
+                // There is no local replica. The error says whether the partition is unknown, elsewhere or offline.
                 None => Err(context.node.why_missing(&topic.name, asked.partition_index)),
                 Some(partition) => {
+                    // This moves the log start offset only in memory, and returns the new one. It fails unless this
+                    // broker leads.
                     let result = partition.delete_records(asked.offset);
                     if result.is_ok() {
                         changed.push(partition.clone());
@@ -57,9 +59,9 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
 
     if !changed.is_empty() {
         let node = context.node.clone();
-        // If the work fails as a whole, every changed partition counts as failed.
+        // `settle` writes the offsets to disk. If it panics, which is reported where it happens, every changed
+        // partition counts as failed.
         let all: Vec<_> = changed.iter().map(|partition| partition.log().partition().clone()).collect();
-        // An error means that the work panicked, which was reported when it happened.
         let failed = tasks::blocking(move || settle(&node, &changed)).await.unwrap_or(all);
         for topic in &mut response.topics {
             for answer in &mut topic.partitions {
@@ -76,14 +78,18 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
     response
 }
 
-/// Waits until the followers that could be elected have stored each new log start offset. A partition for which that
-/// fails or misses the deadline gets the error.
+/// Waits until the followers that could be elected have stored each new log start offset. A partition gets an error if
+/// that fails or misses the deadline, or if its replica has left this broker.
 async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, deadline: tokio::time::Instant) {
     for topic in &mut response.topics {
-        let Some(found) = node.broker().partitions.topic(&topic.name) else { continue };
+        let found = node.broker().partitions.topic(&topic.name);
         for answer in topic.partitions.iter_mut().filter(|answer| answer.error_code == ErrorCode::None.code()) {
-            let Some(partition) = found.partition(answer.partition_index) else { continue };
-            let code = partition.deleted_on_followers(answer.low_watermark, deadline).await;
+            let partition = found.as_ref().and_then(|topic| topic.partition(answer.partition_index));
+            let code = match partition {
+                Some(partition) => partition.deleted_on_followers(answer.low_watermark, deadline).await,
+                // The replica has left this broker since the deletion, so the followers may still have the records.
+                None => node.why_missing(&topic.name, answer.partition_index),
+            };
             if !code.is_none() {
                 answer.error_code = code.code();
                 answer.low_watermark = NO_OFFSET;
@@ -109,7 +115,8 @@ fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
         }
     }
 
-    // Delete the segments before the new start, and then let consumers and followers see that offset.
+    // Delete the segments before the new start, and then let consumers and followers see that offset. This includes the
+    // failed partitions, whose log start offset has already moved in memory.
     for partition in changed {
         node.directories.retain(partition.log(), node.clock.now_ms());
         partition.announce_log_start();

@@ -18,6 +18,7 @@ pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) 
         let allowed = context.allows(Operation::Read, Resource::topic(&topic.name));
         let is_valid = types::validate_topic_name(&topic.name).is_ok();
         let found = context.node.broker().partitions.topic(&topic.name);
+        // `Seen` has a set of partition numbers for each topic name, because a request can name a topic twice.
         let seen = seen.of(topic.name.clone());
         // `insert` is false for a partition that the request has named before.
         let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert(*number));

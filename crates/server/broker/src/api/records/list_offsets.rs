@@ -43,6 +43,8 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
     // Any client can send a replica id, so only one with ClusterAction counts as a broker.
     let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
+    // Brokers also use this API to measure the lag of groups. The response to such a query, which is in a tagged field,
+    // replaces the usual one.
     if is_follower && let Some(response) = crate::lag::respond(&context.node, &request) {
         return response;
     }
@@ -52,7 +54,10 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
     let mut searches = Vec::new();
     for topic in request.topics {
         let allowed = is_follower || context.allows(Operation::Describe, Resource::topic(&topic.name));
+        // `found` has this broker's replicas of the topic. For a partition without one, `why_unreadable` says whether
+        // it is unknown, elsewhere, offline or corrupt.
         let found = context.node.broker().partitions.topic(&topic.name);
+        // These are the topic's partitions that the request has named so far. Only a repetition is rejected.
         let seen = seen.of(topic.name.clone());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {
@@ -66,13 +71,14 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
                 partition.ok_or_else(|| context.node.why_unreadable(&topic.name, number))
             };
 
-            // Note the topic, so that the broker can tell whether a service is writing its table.
+            // A table service is a process that writes topics to Iceberg tables. The broker periodically checks this
+            // set to tell whether such a service is running for a topic.
             if number == 0
                 && asked.timestamp == EARLIEST
                 && request.isolation_level == 1
                 && let Ok(partition) = &partition
             {
-                // A table service of any version and with any client id polls its topics so, also idle ones.
+                // Every version of that service polls its topics with this query, also idle ones, with any client id.
                 context.node.activity.polled_by_tables.lock().insert(partition.topic_id());
             }
 
@@ -124,7 +130,7 @@ async fn respond(
         response.set_stored_end(stored_end);
         return response;
     }
-    // The start state is the leader's state at the first segment that awaits its upload.
+    // The start state has the leader epochs and the producer snapshot at the first segment that awaits its upload.
     if found.is_err() || !is_follower || !asked.wants_start_state() {
         return with(found);
     }
@@ -175,8 +181,10 @@ pub(super) async fn look_up(
     // A new leader does not know what is committed until its high watermark reaches its own epoch (KIP-207).
     let is_end_known = !is_consumer || partition.knows_high_watermark();
     let end = if is_consumer { partition.readable_end(isolation) } else { partition.log_end() };
+    // A search takes the memory for decompression from this budget.
     let work = &context.node.memory.work;
-    // An offset that was not found by time has no timestamp.
+    // `at` builds the result for an offset that was not found by time, and so has no timestamp. `earliest` and
+    // `with_epoch` return an offset with its leader epoch.
     let at = |(offset, epoch): (Offset, LeaderEpoch)| (offset, NO_TIMESTAMP, epoch);
 
     let found = match asked.timestamp {

@@ -75,6 +75,7 @@ impl wire::Request for Request {
 }
 
 pub(crate) async fn handle(context: Context, request: Request) -> Response {
+    // The partitions that the request has named so far, by topic.
     let mut seen = Seen::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -86,7 +87,8 @@ pub(crate) async fn handle(context: Context, request: Request) -> Response {
             let found = if !is_allowed {
                 Err(ErrorCode::TopicAuthorizationFailed)
             } else if !seen.insert(asked.index) && asked.timestamp >= 0 {
-                // Version 0 allows a partition twice, but one request must not repeat a search of its log.
+                // Version 0 allows a partition twice, but one request must not repeat a costly search of its log. A
+                // negative timestamp stands for the latest or the earliest offset, which needs no search.
                 Err(ErrorCode::InvalidRequest)
             } else {
                 offsets(&context, &topic.name, asked, request.replica_id).await
@@ -111,6 +113,7 @@ async fn offsets(
 ) -> Result<Vec<Offset>, ErrorCode> {
     let local = context.node.broker().partitions.topic(topic);
     let partition = local.and_then(|local| local.partition(asked.index));
+    // Without a local replica, the error says whether the partition is unknown, elsewhere, offline or corrupt.
     let partition = partition.ok_or_else(|| context.node.why_unreadable(topic, asked.index))?;
     let offset_at = |timestamp| offset(context, &partition, timestamp, replica_id);
 

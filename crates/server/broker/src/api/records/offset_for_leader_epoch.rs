@@ -11,7 +11,9 @@ use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-    // Vltava's replicas send their queries for compaction, repairs and eviction in a tagged field of this API.
+    // Vltava's replicas also use this API to query each other for compaction, repairs and eviction. Such a query is in
+    // a tagged field, and its handler requires ClusterAction. `replica_query` fails for an ordinary request, which
+    // lacks that field.
     if let Ok(query) = request.replica_query() {
         let report = super::replica_query::handle(context, query).await;
         let mut response = OffsetForLeaderEpochResponse::default();
@@ -19,6 +21,7 @@ pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochReques
         return response;
     }
 
+    // Unlike `allows`, `would_allow` does not record a denial, because Describe on the topics also suffices.
     let is_broker = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = is_broker || context.allows(Operation::Describe, Resource::topic(&topic.topic));
@@ -29,6 +32,8 @@ pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochReques
                 // Without a local replica, the error says whether the partition is unknown, elsewhere or offline.
                 let missing = || context.node.why_missing(&topic.topic, asked.partition);
                 partition.ok_or_else(missing).and_then(|partition| {
+                    // This fails unless the broker leads in the epoch that the client believes to be current. -1
+                    // accepts any epoch.
                     partition.check_leader(asked.current_leader_epoch)?;
                     partition.epoch_end(asked.leader_epoch)
                 })

@@ -14,8 +14,9 @@ use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::{ReplicaQuery, ReplicaReport};
 
-/// Handles one of four queries: adopt a follower's log start offset, upload segments early, report this replica's
-/// progress, or verify a range of the log.
+/// Handles one of four queries, which it distinguishes by their fields: adopt a follower's log start offset, upload
+/// segments early, report this replica's high watermark, or check the batches in a range of the log and optionally
+/// return them.
 pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
     if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {
         return failed(ErrorCode::ClusterAuthorizationFailed);
@@ -29,10 +30,12 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
     }
 
+    // `vltava.durability` decides whether `progress` must fsync the log first.
     let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
     let directory = context.node.directories.at(partition.directory()).cloned();
     let result = tasks::blocking(move || {
-        // A follower's disk is running short, and it can evict only records that the leader has uploaded.
+        // A follower is short of disk space. It can evict (delete locally) only the segments that the leader has
+        // uploaded to the object store.
         if let Some(offset) = request.upload_before() {
             return evict::upload_before(&partition, offset).map(|()| ReplicaReport::default());
         }
@@ -42,12 +45,16 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         }
 
         let mut report = read(&partition, &request).unwrap_or_else(|error| failed(error.code()));
-        // An empty range is the query for the gap limits, which say where offsets without a batch are not a loss.
+        // A gap is a range of offsets without a batch. An empty range is the query for the gap limits, the offsets
+        // below which this log's gaps have a known cause, such as compaction. They are sent even if the read has
+        // failed.
+        // `explained` derives them from the log and from the directory's record of earlier compactions.
         if request.start_offset == request.end_offset {
             report.set_gap_limits(gaps::to_field(gaps::explained(partition.log(), directory.as_deref())?));
         }
         Ok(report)
     });
+    // The outer error means that the blocking task has not completed, as after a panic. The inner one is the log's.
     result
         .await
         .map_or(failed(ErrorCode::KafkaStorageError), |report| report.unwrap_or_else(|error| failed(error.code())))

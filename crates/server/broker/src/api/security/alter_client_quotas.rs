@@ -27,6 +27,8 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
     }
 
     let command = AlterClientQuotas { entries, validate_only: request.validate_only };
+    // A broker forwards the request before this handler runs. `ask_controller` submits the command to this node's
+    // controller and waits for its commit, or returns the error of a failed forwarding.
     match context.ask_controller(Command::AlterClientQuotas(command)).await {
         Ok(Answer::AlterClientQuotas(altered)) => {
             let entries = altered.into_iter().map(|altered| match altered.result {
@@ -35,7 +37,9 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
             });
             AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
         }
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => refuse_all(ErrorCode::UnknownServerError, "The controller returned an unexpected response."),
+        // The controller has returned no decision, for example because it is not the active one (NOT_CONTROLLER).
         Err(code) => refuse_all(code, code.name()),
     }
 }

@@ -29,10 +29,12 @@ fn nodes_that_would_ignore(context: &Context, request: &AlterUserScramCredential
     context.node.nodes_without(private_features::OLD_PASSWORDS)
 }
 
+/// Submits the deletions and the upsertions (new or replaced credentials) to the controller as one command.
 pub(crate) async fn handle(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
+    // The response has no error code of its own, so an error of the whole request is repeated for each user.
     let mut users: Vec<Str> = request.deletions.iter().map(|deletion| deletion.name.clone()).collect();
     users.extend(request.upsertions.iter().map(|upsertion| upsertion.name.clone()));
     let reject_all = |code: ErrorCode, message: Str| {
@@ -46,6 +48,8 @@ pub(crate) async fn handle(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return reject_all(code, code.name().into());
     }
+    // With Vltava's field `keep_old_ms`, the previous password stays valid for a time, so that clients can change over.
+    // A node without that feature would reject those clients at once.
     if let Some(node) = nodes_that_would_ignore(&context, &request).first() {
         let message =
             format!("{node} would ignore the old password: upgrade it, or set the password without keeping one");
@@ -69,13 +73,16 @@ pub(crate) async fn handle(
                 ..AlterUserScramCredentialsResponse::default()
             }
         }
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => reject_all(ErrorCode::UnknownServerError, ErrorCode::UnknownServerError.name().into()),
+        // The whole command has failed, for example with NOT_CONTROLLER.
         Err(code) => reject_all(code, code.name().into()),
     }
 }
 
 /// Derives the keys for the metadata log, so that the salted password never leaves this function.
 fn derived(upsertion: Upsertion) -> NewScramCredential {
+    // The controller gets the original count, and rejects a negative one.
     let rounds = u32::try_from(upsertion.iterations).unwrap_or(0);
     // An unknown mechanism gives no credential, and the controller rejects it.
     let credential = ScramHash::from_code(upsertion.mechanism)

@@ -2,7 +2,7 @@
 //!
 //! Behaviour: each ACL gets its own result, and one that already exists succeeds. Without an authorizer, all fail with
 //! SECURITY_DISABLED. An ACL with an unknown code fails with INVALID_REQUEST. So does the whole request if it denies a
-//! group something while a broker ignores groups. Authorization: Alter on the cluster.
+//! group of principals something while a broker ignores such groups. Authorization: Alter on the cluster.
 
 use broker_state::authorization::groups;
 use metadata::controller::CreateAcls;
@@ -15,7 +15,7 @@ use wire::create_acls_response::Result as Created;
 use wire::{CreateAclsRequest, CreateAclsResponse};
 
 /// Whether the request may be forwarded. The client's broker checks this, because the controller may be one that does
-/// not know groups.
+/// not know groups of principals. Otherwise `handle` runs on this broker, and rejects the request.
 pub(crate) fn is_admitted(context: &Context, request: &CreateAclsRequest) -> bool {
     broker_that_would_ignore(context, request).is_none()
 }
@@ -28,6 +28,7 @@ fn broker_that_would_ignore(context: &Context, request: &CreateAclsRequest) -> O
     ignoring.filter(|_| request.creations.iter().any(denies_group))
 }
 
+/// Normally runs on the active controller, to which the client's broker forwards the request.
 pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let refuse_all = |code: ErrorCode, message: &str| CreateAclsResponse {
         results: request.creations.iter().map(|_| acl_result(code, Some(message.into()))).collect(),
@@ -40,6 +41,8 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     if !context.node.authorization.is_enforced() {
         return refuse_all(ErrorCode::SecurityDisabled, "No Authorizer is configured.");
     }
+    // A group of principals comes from a claim in a client's token. A broker applies the ACLs of such groups only if
+    // `CLAIM_KEY` (`vltava.acl.groups.claim`) names that claim.
     if let Some(broker) = broker_that_would_ignore(&context, &request) {
         let key = groups::CLAIM_KEY;
         let message =
@@ -57,6 +60,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
         let seed = u128::from_le_bytes(context.node.random.next_16());
         match context.ask_controller(Command::CreateAcls(CreateAcls { acls, seed })).await {
             Ok(Answer::CreateAcls(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }

@@ -17,8 +17,9 @@ use super::tokens::{REQUESTER_SINCE, allows_token_requests};
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";
 
-/// Whether this client may create the token. A delegation token has no groups, so a principal that is a member of a
-/// group cannot create one for itself: it could use that to escape the group's denials.
+/// Whether this client may create the token. It must have authenticated, and not with a delegation token. A token has
+/// no groups, so a principal that is a member of a group cannot create one for itself: it could use that to escape the
+/// group's denials.
 pub(crate) fn is_admitted(context: &Context, request: &CreateDelegationTokenRequest) -> bool {
     let is_owner = |requester: &Principal| named_owner(request).is_none_or(|owner| owner == *requester);
     allows_token_requests(context)
@@ -31,10 +32,11 @@ fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
     Some(Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name))
 }
 
+/// Authorizes the request, generates the token's id and HMAC, and has this node's controller store the token.
 pub(crate) async fn handle(context: Context, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
     let requester = context.principal().cloned().unwrap_or_else(Principal::anonymous);
     let owner = named_owner(&request).unwrap_or_else(|| requester.clone());
-    // Older versions have no such field.
+    // Responses before version 3 have no requester.
     let shown_requester = (context.version() >= REQUESTER_SINCE).then_some(&requester);
     // A response without a token, whose times are -1. A success fills in the rest.
     let respond = |code: ErrorCode| CreateDelegationTokenResponse {
@@ -84,6 +86,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
             ..respond(ErrorCode::None)
         },
         Ok(Answer::CreateDelegationToken(Err(refusal))) => respond(refusal.code),
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => respond(ErrorCode::UnknownServerError),
         Err(code) => respond(code),
     }

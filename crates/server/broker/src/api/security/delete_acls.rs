@@ -26,7 +26,8 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
         return refuse_all(ErrorCode::SecurityDisabled, "No Authorizer is configured.");
     }
 
-    // Only the valid filters go to the controller. `failure` is the error of each one that gets no result.
+    // Only the valid filters go to the active controller. If that call fails as a whole, `results` stays empty, and
+    // each of them gets the error `failure`.
     let read: Vec<Result<AclFilter, &'static str>> = request.filters.into_iter().map(read).collect();
     let filters: Vec<AclFilter> = read.iter().filter_map(|filter| filter.as_ref().ok().cloned()).collect();
     let mut results = Vec::new();
@@ -34,6 +35,7 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
     if !filters.is_empty() {
         match context.ask_controller(Command::DeleteAcls(DeleteAcls { filters })).await {
             Ok(Answer::DeleteAcls(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }

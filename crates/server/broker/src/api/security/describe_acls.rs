@@ -19,6 +19,7 @@ pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> De
         return rejected(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
     }
 
+    // `read` decodes the protocol's codes. Its error names the part of the filter whose code is unknown.
     let filter = AclFilter::read(RawFilter {
         resource_type: request.resource_type_filter,
         resource_name: request.resource_name_filter,

@@ -60,10 +60,12 @@ fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
         if kind.is_empty() {
             return invalid("Invalid empty entity type.".to_owned());
         }
+        // Apache Kafka reports an unknown entity type with this code too.
         if !TYPES.contains(&kind.as_str()) {
             return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}").into()));
         }
-        // The protocol's match types are 0 for an exact name, 1 for the default entity and 2 for any name.
+        // The protocol's match types are 0 for an exact name, 1 for the default entity and 2 for any name. Only the
+        // first takes a name.
         let wanted = match (component.match_type, component.match_) {
             (0, Some(name)) => Match::Exactly(name),
             (1, None) => Match::Default,
@@ -80,6 +82,8 @@ fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
     Ok(filter)
 }
 
+/// The entities that fit the filter, with their quotas. An entity maps each of its types to a name, or to `None` for
+/// the type's default.
 fn entries(image: &ClusterImage, filter: &BTreeMap<Str, Match>, strict: bool) -> Vec<Entry> {
     let fitting = image.client_quotas().iter().filter(|(entity, _)| fits(entity, filter, strict));
     fitting

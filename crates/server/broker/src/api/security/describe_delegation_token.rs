@@ -29,6 +29,7 @@ pub(crate) async fn handle(
     if !allows_token_requests(&context) {
         return respond(ErrorCode::DelegationTokenRequestNotAllowed, Vec::new());
     }
+    // Tokens are enabled if `delegation.token.secret.key` is set.
     if !context.node.tokens.are_enabled() {
         return respond(ErrorCode::DelegationTokenAuthDisabled, Vec::new());
     }
@@ -39,6 +40,7 @@ pub(crate) async fn handle(
     });
 
     let image = context.node.cluster.image();
+    // The metadata image keeps each token as a wrapper around its `DelegationTokenRecord`.
     let records = image.delegation_tokens().values().map(|token| &token.0);
     // A named principal also matches the tokens that it has requested or may renew.
     let asked = records
@@ -77,6 +79,7 @@ fn token(context: &Context, record: &DelegationTokenRecord) -> Token {
         let (principal_type, principal_name) = parts(renewer);
         Renewer { principal_type, principal_name, ..Renewer::default() }
     });
+    // `hmac` returns `None` only if tokens are disabled, which `handle` has ruled out.
     Token {
         principal_type,
         principal_name,

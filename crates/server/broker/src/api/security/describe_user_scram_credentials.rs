@@ -27,6 +27,7 @@ pub(crate) async fn handle(
     let image = context.node.cluster.image();
     let asked: Vec<Str> = request.users.unwrap_or_default().into_iter().map(|user| user.name).collect();
     let stored = image.scram_credentials();
+    // These are the stored credentials of the requested users. The map keeps each once, even if a user is named twice.
     let mut credentials = BTreeMap::new();
     if asked.is_empty() {
         credentials.extend(stored);
@@ -39,6 +40,7 @@ pub(crate) async fn handle(
 
     let mut known: BTreeMap<Str, Vec<CredentialInfo>> = BTreeMap::new();
     for (key, credential) in credentials {
+        // `credential.0` is the credential's record in the metadata log.
         let iterations = credential.0.iterations;
         let info = CredentialInfo { mechanism: key.mechanism, iterations, ..CredentialInfo::default() };
         known.entry(key.user.clone()).or_default().push(info);

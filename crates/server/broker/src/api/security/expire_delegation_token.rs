@@ -2,6 +2,7 @@
 //! (KIP-48).
 //!
 //! Authorization: the token's owner and its renewers, who must have authenticated, and not with a delegation token.
+//! Alter on the cluster also allows expiring any token at once.
 
 use metadata::{Answer, Command};
 use request_path::request::Context;
@@ -17,14 +18,16 @@ pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenReque
         expiry_timestamp_ms,
         ..ExpireDelegationTokenResponse::default()
     };
-    // `change` checks the client, and finds the token by its HMAC.
+    // `change` checks how the client has authenticated, finds the token by its HMAC, and builds the controller's
+    // command. The controller checks that the command's `requester` is the token's owner or one of its renewers.
     let mut command = match change(&context, &request.hmac, request.expiry_time_period_ms) {
         Ok(command) => command,
         Err(code) => return respond((code, -1)),
     };
 
-    // An administrator may expire any token at once, in the name of its owner. Otherwise the tokens of a deleted user
-    // could never be revoked. This does not apply to a period, which could also extend a token.
+    // An administrator, who has Alter on the cluster, expires any token at once, in the name of its owner. Otherwise
+    // the tokens of a deleted user could never be revoked. This does not apply to a period, which could also extend a
+    // token. `token.0` is the token's metadata record.
     if command.period_ms < 0
         && context.is_administrator()
         && let Some(token) = context.node.cluster.image().delegation_tokens().get(&command.token_id)
@@ -35,6 +38,7 @@ pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenReque
     respond(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
         Ok(Answer::ExpireDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::ExpireDelegationToken(Err(refusal))) => (refusal.code, -1),
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => (ErrorCode::UnknownServerError, -1),
         Err(code) => (code, -1),
     })

@@ -16,7 +16,8 @@ pub(crate) async fn handle(context: Context, request: RenewDelegationTokenReques
         expiry_timestamp_ms,
         ..RenewDelegationTokenResponse::default()
     };
-    // `change` checks the client, and finds the token by its HMAC. The controller checks that the client may renew it.
+    // `change` finds the token by its HMAC. It fails if tokens are disabled, or if this connection may not make token
+    // requests. The controller checks that the client is the owner or a renewer.
     let command = match change(&context, &request.hmac, request.renew_period_ms) {
         Ok(command) => command,
         Err(code) => return respond((code, -1)),
@@ -24,7 +25,9 @@ pub(crate) async fn handle(context: Context, request: RenewDelegationTokenReques
     respond(match context.ask_controller(Command::RenewDelegationToken(command)).await {
         Ok(Answer::RenewDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::RenewDelegationToken(Err(refusal))) => (refusal.code, -1),
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => (ErrorCode::UnknownServerError, -1),
+        // The controller has given no result, for example because it is not the active one.
         Err(code) => (code, -1),
     })
 }

@@ -26,8 +26,8 @@ use security::sasl::{ScramCredential, ScramHash, ScramName, ScramPasswords};
 use types::{ErrorCode, Str};
 use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-/// The maximum number of credentials that are searched for a model of an unknown user's decoy. The search is limited
-/// because unauthenticated clients can trigger it.
+/// An unknown user gets a decoy, a made-up credential that resembles a stored one. At most this many credentials are
+/// searched for that model, because unauthenticated clients can trigger the search.
 const MAX_SEARCHED_CREDENTIALS: usize = 1_000;
 
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
@@ -41,6 +41,8 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
     // Version 0 has no session lifetime, so its clients do not know when to re-authenticate.
     let can_renew = context.version() > 0;
     match process_token(&context.node, session, &request.auth_bytes, now, can_renew) {
+        // With `RefusedByMechanism`, the token is the mechanism's error message, which the client acknowledges before
+        // it gets the failure.
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
         Heard::Done { token, lifetime } => {
             let mut response = answer(token, lifetime);
@@ -69,6 +71,7 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
             tasks::sleep(session.security().failure_delay).await;
             Outcome::Close
         }
+        // `told` is the message for the client. `RespondLast` closes the connection after the response.
         Heard::Refused { told, .. } => {
             tasks::sleep(session.security().failure_delay).await;
             Outcome::RespondLast(error_response(ErrorCode::SaslAuthenticationFailed, told.into()))
@@ -80,7 +83,9 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
 /// cannot report a failure.
 pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now: Duration) -> Reply {
     Box::pin(async move {
+        session.security().prepare_for(&token).await;
         session.authentication().verify_ticket(session.security(), &token).await;
+        // Bare tokens cannot carry a session lifetime, so the client does not know when to re-authenticate.
         let can_renew = false;
         match process_token(&node, &session, &token, now, can_renew) {
             // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
@@ -101,24 +106,26 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
     })
 }
 
-/// Passes a token to the connection's SASL exchange, and counts the result. `can_renew` means that the client can
-/// re-authenticate when its session expires.
+/// Passes a SASL message (`bytes`) to the connection's exchange, records the result in the metrics and the log, and
+/// returns it. `can_renew` means that the client can re-authenticate when its session expires, and affects only the
+/// metrics.
 fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
     let image = node.cluster.image();
-    // The exchange calls these closures for what it needs from the node. This one returns an unexpired delegation token
-    // with its remaining lifetime.
+    // The exchange calls `owner`, `passwords` and `judge` for what it needs from the node. `token` returns the metadata
+    // record (`.0`) of an unexpired delegation token, with its remaining lifetime.
     let token = |id: &str| {
         let record = &image.delegation_tokens().get(id)?.0;
         let left_ms = record.expiration_timestamp.checked_sub(node.clock.now_ms()).filter(|left| *left > 0)?;
         Some((record, Duration::from_millis(left_ms as u64)))
     };
+    // A client that authenticates with a delegation token acts as the token's owner.
     let owner = |id: &str| {
         let (record, valid_for) = token(id)?;
         Some(TokenOwner { principal: Principal::parse(&record.owner).ok()?, valid_for })
     };
 
     // The SCRAM credentials of a user or a delegation token. An unknown user gets a decoy, a made-up credential with
-    // which the exchange fails only at the password.
+    // which the exchange fails only at the password. An unknown or expired token gives `None`.
     let passwords = |hash: ScramHash, name: ScramName<'_>| {
         let user = match name {
             ScramName::User(user) => user,
@@ -130,18 +137,20 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let decoy = decoy_credential(node, &image, hash, user);
         let key = ScramKey { user: user.into(), mechanism: hash.code() };
         let Some(stored) = image.scram_credentials().get(&key) else { return Some(ScramPasswords::from(decoy)) };
-        // During a rotation, the old password is accepted too.
+        // A change of the password can keep the previous one valid for a time, which is called a rotation.
         let old = stored.valid_old(node.clock.now_ms()).map(|old| old.credential);
         Some(ScramPasswords { current: stored.current(), old })
     };
 
+    // A connection that has a principal already is re-authenticating.
     let is_renewal = session.authentication().principal().is_some();
     let mut groups = None;
     // True if a rejection may be caused by missing signing keys and not by the token.
     let mut is_undecided = false;
     // Validates an OAUTHBEARER token, and extracts the principal's groups if a claim is configured for them.
     let judge = |token: &str| {
-        // An outage of the provider must not close a connection, so old keys still serve for re-authentication.
+        // The identity provider's signing keys are stale after `oauth.jwks.expiry.seconds` without a refresh. An outage
+        // of the provider must not close a connection, so they still serve for re-authentication.
         if !is_renewal && session.security().bearer().is_some_and(Bearer::has_stale_keys) {
             is_undecided = true;
             return Err(TokenError::StaleKeys);
@@ -150,12 +159,14 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let accepted = session.security().judge(token, node.clock.now_ms())?;
         if let Some(claim) = &node.authorization.groups_claim {
             groups = Some(claim.groups_of(token)?);
+            // The node tracks whether the tokens that it accepts have this claim at all.
             node.authorization.claim_usage.record(claim, token);
         }
         Ok(accepted)
     };
 
-    // `hear` advances the exchange by this one token.
+    // `hear` advances the exchange by this one message. `RefusedByMechanism` is OAUTHBEARER's rejection of a token.
+    // `Retry` closes the connection without an error code instead, because clients give up at any such code.
     let heard = match session.authentication().hear(session.security(), bytes, now, passwords, owner, judge) {
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
@@ -168,7 +179,8 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
             if let Some(groups) = &groups {
                 session.set_groups(groups);
             }
-            // During a password rotation, the broker tracks which clients still use the old password.
+            // After SCRAM, `password` identifies the password that matched. During a rotation, the broker tracks which
+            // clients still use the old one.
             if let Some(password) = session.authentication().password() {
                 node.activity.old_password_logins.record(password, now, || session.client());
             }
@@ -182,6 +194,8 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         | Heard::Retry { reason } => {
             note_failure(node, session, reason);
         }
+        // A rejection without a reason follows an earlier one that was logged. `Challenge` continues the exchange, and
+        // the other two mean that none is in progress.
         Heard::Refused { reason: None, .. } | Heard::Challenge(_) | Heard::OutOfPlace | Heard::NotNow => {}
     }
 
@@ -195,7 +209,8 @@ fn decoy_credential(node: &Node, image: &ClusterImage, hash: ScramHash, user: &s
         image.scram_credentials().iter().take(MAX_SEARCHED_CREDENTIALS).find(|(key, _)| key.mechanism == hash.code());
     // The decoy copies the form of this salt and this number of iterations.
     let model = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
-    // All brokers use the same secret. Otherwise two of them would return different salts for unknown users only.
+    // The secret is the id of the first registered log directory, so that all brokers use the same one. Otherwise two
+    // of them would return different salts for unknown users only.
     let secret =
         image.brokers().values().find_map(|broker| broker.log_dirs.first().copied()).unwrap_or(node.directory_id);
     ScramCredential::of_nobody(hash, user, &secret.to_bytes(), model)
@@ -206,6 +221,7 @@ pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
     // The flag says whether it was a re-authentication.
     node.metrics.logins.failed(session.authentication().principal().is_some());
     static LINE: RateLimitedLog = RateLimitedLog::new();
+    // `left_out` is the number of lines that the rate limit has suppressed.
     LINE.log(node.clock.monotonic(), |left_out| {
         let connection = session.id();
         let listener = session.listener();

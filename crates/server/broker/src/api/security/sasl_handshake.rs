@@ -14,16 +14,19 @@ use wire::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> Outcome<SaslHandshakeResponse> {
     let session = &context.session;
     let now = context.node.clock.monotonic();
+    // `shake_hands` checks the mechanism against the listener's settings, and on success starts the SASL exchange on
+    // this connection.
     let handshake =
         session.authentication().shake_hands(session.security(), &request.mechanism, context.version(), now);
     let names = session.security().mechanism_names();
     match handshake {
         Handshake::Agreed => Outcome::Respond(to_response(ErrorCode::None, names)),
-        // No handshake is expected now, and the connection stays open.
+        // The listener has no SASL, or the last authentication is too recent. The connection stays open.
         Handshake::NotNow => Outcome::Respond(to_response(ErrorCode::IllegalSaslState, Vec::new())),
         // The handshake has arrived during an exchange. `RespondLast` closes the connection after the response.
         Handshake::OutOfPlace => Outcome::RespondLast(to_response(ErrorCode::IllegalSaslState, Vec::new())),
         Handshake::Unsupported => {
+            // This counts the failure in the metrics, and logs it.
             super::sasl_authenticate::note_failure(&context.node, session, "the mechanism is not enabled");
             tasks::sleep(session.security().failure_delay).await;
             Outcome::RespondLast(to_response(ErrorCode::UnsupportedSaslMechanism, names))

@@ -14,7 +14,8 @@ pub(super) const REQUESTER_SINCE: i16 = 3;
 pub(crate) fn allows_token_requests(context: &Context) -> bool {
     let is_anonymous = context.principal().is_none_or(|principal| *principal == Principal::anonymous());
     if context.is_forwarded() {
-        // The broker has checked the protocol of the client's listener.
+        // A broker has forwarded the request to this controller in an Envelope, so the session is that broker's. It has
+        // already checked the protocol of the client's listener, and has passed on the principal and the token flag.
         return !is_anonymous && !context.is_by_token();
     }
     match context.session.security().protocol {

@@ -29,20 +29,25 @@ pub(crate) async fn handle(context: Context, request: AlterShareGroupOffsetsRequ
 
 /// Sets the offsets of the valid partitions, and returns a result for every partition of the request.
 async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
+    // This checks the ACL on the group, and also fails if share groups are disabled.
     ask::check(context, Operation::Read, &request.group_id)?;
     let mut offsets = BTreeMap::new();
     let mut responses: Vec<_> = request.topics.iter().map(|topic| check_topic(context, topic, &mut offsets)).collect();
+    // The start offsets are stored in `__share_group_state`, which is created at its first use.
     if !offsets.is_empty() && !ask::create_state_topic(context).await {
         return Err((ErrorCode::CoordinatorNotAvailable, Some(Str::from_static(NO_STATE_TOPIC))));
     }
 
-    // In a mirrored topic, the reset must be recorded first. Otherwise the mirror's first copy of the offsets would
-    // replace it.
+    // A mirror copies a topic and its groups' start offsets from another cluster, and its first copy of the offsets
+    // would replace this reset. The group records a reset only for topics whose offsets were already copied, so
+    // `preparation` enters the mirrored topics as copied. It is `None` if no topic is mirrored.
     let preparation = mirrors::prepare_share_reset(&context.node.cluster.image(), &offsets);
     if let Some(command) = preparation {
         ask::change(context, &request.group_id, command).await?;
     }
 
+    // `change` runs a command in the group's coordinator. It fails if the whole command is rejected, as for a group
+    // with members. `failures` has the partitions whose share state could not be changed.
     let failures = ask::change(context, &request.group_id, ShareCommand::AlterOffsets(offsets)).await?;
     for topic in &mut responses {
         for partition in &mut topic.partitions {
@@ -56,6 +61,7 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
 }
 
 /// Builds a topic's response with the errors that this broker can find, and adds the valid partitions to `offsets`.
+/// A start offset of -1 (`NO_OFFSET`) is valid: the partition's leader then applies `share.auto.offset.reset`.
 fn check_topic(context: &Context, topic: &Topic, offsets: &mut BTreeMap<(Uuid, i32), Offset>) -> Response {
     let image = context.node.cluster.image();
     let is_allowed = context.allows(Operation::Read, Resource::topic(&topic.topic_name));

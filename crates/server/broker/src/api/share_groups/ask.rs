@@ -56,11 +56,15 @@ pub(super) async fn change(context: &Context, group_id: &Str, command: ShareComm
     }
 }
 
-/// Deletes all share state of a group that is to be deleted. Does nothing for a group of another type.
+/// Deletes a share group's state, which is its offsets and delivery states in `__share_group_state`, before the group
+/// itself is deleted. Does nothing for a group of another type.
 pub(crate) async fn delete_state(context: &Context, group_id: &Str) -> Result<(), ErrorCode> {
+    // The number of partitions maps the group id to its coordinator.
     let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
     let groups = &context.node.broker().groups;
-    // There is no such share group, or its coordinator is not loaded on this broker.
+    // `look_at` reads that coordinator's state (`ledger`). `None` means that there is no such share group, or that the
+    // coordinator is not loaded on this broker. Success is safe in both cases, because the coordinator rejects the
+    // deletion of a group that still has share state.
     if groups.look_at(group_id, partitions, |ledger, _| ledger.share_group(group_id).map(|_| ())).is_none() {
         return Ok(());
     }

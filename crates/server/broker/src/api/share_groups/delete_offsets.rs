@@ -29,10 +29,14 @@ pub(crate) async fn handle(
 
 /// Deletes the state of the valid topics, and returns a result for every topic of the request.
 async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
+    // This checks the permission on the group, and that share groups are enabled.
     ask::check(context, Operation::Delete, &request.group_id)?;
     let ids: Vec<_> =
         request.topics.iter().map(|topic| topic_id(context, &request.group_id, &topic.topic_name)).collect();
+    // The command gets the ids of the valid topics. `None` would delete the state of all topics.
     let command = ShareCommand::DeleteOffsets(Some(ids.iter().flatten().copied().collect()));
+    // `change` runs the command on the group's coordinator. It returns the errors of the partitions whose state was not
+    // deleted, by topic id and partition.
     let failures = ask::change(context, &request.group_id, command).await?;
 
     let responses = request.topics.iter().zip(ids).map(|(topic, id)| {
@@ -42,6 +46,7 @@ async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> 
             topic_name: topic.topic_name.clone(),
             topic_id: id.unwrap_or(Uuid::ZERO),
             error_code: id.err().or(failure).map_or(0, ErrorCode::code),
+            // The coordinator reports a topic for which the group has no state as UNKNOWN_TOPIC_OR_PARTITION.
             error_message: match (id, failure) {
                 (Err(ErrorCode::PolicyViolation), _) => Some(MIRRORED),
                 (_, Some(ErrorCode::UnknownTopicOrPartition)) => Some(NO_OFFSETS),
@@ -59,7 +64,7 @@ fn topic_id(context: &Context, group_id: &str, name: &str) -> Result<Uuid, Error
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let image = context.node.cluster.image();
-    // A mirror would restore these offsets.
+    // A mirror copies these offsets from another cluster, and would bring deleted ones back.
     if mirrors::mirror_of_group(&image, group_id, Some(name)).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }

@@ -37,21 +37,26 @@ pub(crate) async fn handle(context: Context, request: ShareGroupDescribeRequest)
 /// Describes one group, except for its id. Fails unless the client may describe every topic that a member subscribes to
 /// or is assigned.
 async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
+    // This fails if share groups are disabled, or if the client lacks Describe on the group.
     ask::check(context, Operation::Describe, group_id)?;
+    // The group's coordinator on this broker returns a copy of the group's state.
     let group = ask::group(context, group_id).await?;
     let image = context.node.cluster.image();
     let members: Vec<_> = group.members.iter().map(|(id, state)| member(&image, &group, id, state)).collect();
 
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
     let mut topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
+    // `would_allow` checks the ACLs, but does not record a denial as a rejected request.
     if topics.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group reads topics that the client is not authorized to describe.";
         return Err((ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message))));
     }
 
+    // A group that AlterShareGroupOffsets created may have no record of an epoch, and Kafka reports 1 then.
+    // `target_epoch` is the epoch of the target assignment. Vltava has no other assignor for share groups than
+    // `simple`.
     Ok(Group {
         group_state: Str::from_static(group.state()),
-        // A group that AlterShareGroupOffsets created may have no record of an epoch. Kafka reports 1 then.
         group_epoch: group.epoch.max(1),
         assignment_epoch: group.target_epoch.max(1),
         assignor_name: Str::from_static("simple"),

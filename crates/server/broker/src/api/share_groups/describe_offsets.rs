@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets (90), versions 0–1: the start offsets of share groups. A partition without state has -1.
 //!
 //! Version notes: 1 adds the lag, which is the number of offsets that are neither finished nor deleted (KIP-1226).
-//! Authorization: Describe on each group and topic. Without a list of topics, the others are left out.
+//! Authorization: Describe on each group and topic. A request without a list of topics omits the unauthorized ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +53,7 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
     };
     let image = context.node.cluster.image();
     let named = group.initialized().iter().filter_map(|(&id, numbers)| Some((&image.topic_by_id(id)?.name, numbers)));
+    // These topics were not named, so `would_allow` filters them without counting a denial as a rejected request.
     let visible = named.filter(|(name, _)| context.would_allow(Operation::Describe, Resource::topic(name)));
     Ok(visible.map(|(name, numbers)| topic(context, name, numbers)).collect())
 }
@@ -98,13 +99,16 @@ fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, V
 /// Adds the start offsets from the share coordinators, and then the lag, for which it queries the partitions' leaders.
 async fn fill_in(context: &Context, groups: &mut [Group]) {
     let (keys, partitions) = existing(context, groups);
+    // `persister` is the client of the share coordinators. It returns one result for each key, in the same order.
     let summaries = context.node.broker().persister.summaries(keys).await;
 
+    // The partitions whose lag can be computed, each with the offset from which to measure it.
     let mut lagging = Vec::new();
     for ((topic_id, partition), summary) in partitions.into_iter().zip(summaries) {
         match summary {
             Ok(state) => {
                 partition.start_offset = state.start_offset;
+                // The stored epoch is -1 until a partition leader has read the state, and is then reported as 0.
                 partition.leader_epoch = state.leader_epoch.max(0);
                 // `complete_count` is the number of finished records from the start offset on, or -1 if that is
                 // unknown. Adding it to the start offset leaves the lag as the distance to the log's end.
@@ -119,6 +123,8 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
 
     let wanted = lagging.iter().map(|(id, ..)| *id).collect();
     let broker = context.node.broker();
+    // `log_offsets` asks the leaders for the start or the end offsets of these logs, with `coordinators` as the client
+    // for the other brokers.
     let list = |end| broker.share_partitions.log_offsets(&broker.coordinators, end, &wanted);
     let (earliest, latest) = tokio::join!(biased; list(LogEnd::Earliest), list(LogEnd::Latest));
     for (id, finished, partition) in lagging {

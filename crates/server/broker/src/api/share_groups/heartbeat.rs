@@ -19,12 +19,14 @@ pub(crate) async fn handle(context: Context, request: ShareGroupHeartbeatRequest
     })
 }
 
-/// Authorizes the heartbeat and sends it to the group's coordinator. The first one also creates the share state topic.
+/// Authorizes the heartbeat, sends it to the group's coordinator, and creates `__share_group_state` if it is missing.
 async fn heartbeat(
     context: &Context,
     request: ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, Error> {
+    // This also fails if share groups are disabled.
     ask::check(context, Operation::Read, &request.group_id)?;
+    // The names are null if the subscription has not changed.
     if request
         .subscribed_topic_names
         .iter()
@@ -34,6 +36,8 @@ async fn heartbeat(
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
 
+    // The host has a leading slash, as Java prints an address. `is_own_client` means Vltava's client library, for which
+    // the coordinator may choose a shorter heartbeat interval.
     let command = ShareCommand::Heartbeat(ShareHeartbeat {
         member_id: request.member_id.clone(),
         member_epoch: request.member_epoch,
@@ -43,9 +47,11 @@ async fn heartbeat(
         client_host: format!("/{}", context.session.host()).into(),
         is_own_client: context.session.is_own_client(),
     });
+    // `assignment` is `None` if the member knows its partitions already.
     let ShareAnswer::Heartbeat { member_epoch, interval_ms, assignment } =
         ask::ask(context, &request.group_id, command).await?
     else {
+        // Only a bug can make the coordinator return the result of another command.
         return Err((ErrorCode::UnknownServerError, None));
     };
 

@@ -21,7 +21,8 @@ use wire::{
 
 use crate::api::together::{AT_ONCE, together};
 
-/// The five APIs have one shape. They differ in the operation and the order for a partition, and in its result.
+/// The five APIs have one shape. They differ in the operation and the order for a partition, and in its result. The
+/// operation is `None` for a partition whose fields are invalid.
 macro_rules! handler {
     ($name:ident($request:ident) -> $module:ident::$response:ident,
      |$asked:ident| $operation:expr,
@@ -73,8 +74,8 @@ fn read_result(state: &ShareState) -> was_read::Partition {
         state_batches: encode_batches!(state.batches, was_read),
         ..Default::default()
     };
-    // Vltava's tagged fields: the leader epoch of the log that the offsets refer to, and the account of deleted
-    // records.
+    // Vltava's tagged fields: the leader epoch of the log that the offsets refer to, which detects a truncation, and
+    // the records that were deleted before they were finished.
     result.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
     result.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
     result
@@ -115,8 +116,9 @@ handler! {
     }
 }
 
-/// With Vltava's tagged field, a share coordinator asks this broker to load share partitions that it leads.
-/// The response to that is empty. Any other request gets the summaries, or the authorization error.
+/// With Vltava's tagged field, a share coordinator has this broker load share partitions that it leads, which brings
+/// them up to date with their logs. The response to that is empty. Any other request gets the summaries, or the
+/// authorization error.
 pub(crate) async fn read_summary(
     context: Context,
     request: wire::ReadShareGroupStateSummaryRequest,
@@ -132,8 +134,9 @@ pub(crate) async fn read_summary(
     summarized::ReadShareGroupStateSummaryResponse::default()
 }
 
-/// The results are in the order of the operations. `None` stands for an invalid one.
-/// Each entry is a topic id, a partition, the operation and its order. Up to `AT_ONCE` of them run concurrently.
+/// Authorizes a request, and runs its operations in chunks of `AT_ONCE` concurrent ones. Returns a result for each, in
+/// the same sequence. An entry is a topic id, a partition, the operation, and the order that fences it. An operation of
+/// `None` or a negative partition gives INVALID_REQUEST.
 async fn run_all(
     context: &Context,
     group: &Str,
@@ -146,7 +149,8 @@ async fn run_all(
     let mut started = Vec::new();
     let mut were_read = BTreeSet::new();
     for (topic_id, partition, operation, order) in operations {
-        // Repeated reads would multiply the size of the response. The caller retries them.
+        // Only a read returns a partition's state batches, so repeating it would multiply the size of the response. The
+        // caller retries the rejected repetitions.
         let is_repeated = matches!(operation, Some(Operation::Read(_))) && !were_read.insert((topic_id, partition));
         let operation = if is_repeated {
             // This code is used only because it is retriable.
@@ -155,6 +159,8 @@ async fn run_all(
             operation.filter(|_| partition >= 0).ok_or(ErrorCode::InvalidRequest)
         };
         let key = ShareKey { group: group.clone(), topic_id, partition };
+        // `serve` runs the operation on this broker's share coordinator. `together` starts all futures before it awaits
+        // any, and keeps their order.
         started.push(async move { context.node.broker().persister.serve(key, operation?, order).await });
         if started.len() == AT_ONCE {
             results.extend(together(std::mem::take(&mut started)).await);

@@ -34,9 +34,10 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
             node.cluster.wait_for(|image| image.topic(name).is_some()).await;
             return ErrorCode::None;
         }
-        // The client's response has no field for the reason.
+        // The client's response has no field for the reason, so it is logged for a policy or an internal topic.
         if let Some(reason) = reason.filter(|_| code == ErrorCode::PolicyViolation || types::is_internal(name)) {
             static LINE: RateLimitedLog = RateLimitedLog::new();
+            // `left_out` is the number of lines that the rate limit has suppressed.
             LINE.log(node.clock.monotonic(), |left_out| {
                 tracing::info!(topic = name, %reason, left_out, "cannot auto-create a topic");
             });
@@ -61,8 +62,8 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
     let name = topic.name.clone();
     let request = request_for(topic);
 
-    // The client's request was of another API, so its version does not apply. `remote` is `None` if this node is the
-    // controller.
+    // The client's request was of another API, so the latest stable version of CreateTopics is used. `remote` is `None`
+    // if the request was not forwarded, because this node handles it itself.
     let created = match context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await {
         Ok(remote) => finish(&context.node, request, remote).await,
         Err(code) => Err(code),
@@ -107,6 +108,7 @@ async fn finish(
     // The controller derives the topic id and the placement of the replicas from the seed.
     let seed = u128::from_le_bytes(node.random.next_16());
     let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, seed });
+    // The command takes no share of the memory for administrative requests.
     let no_memory_permit = None;
     let (Answer::CreateTopics(mut results), _) = node.controller.ask_here(command, no_memory_permit).await? else {
         return Err(ErrorCode::UnknownServerError);
@@ -162,15 +164,17 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
             vec![
                 ("cleanup.policy", "delete".to_owned()),
                 ("compression.type", "producer".to_owned()),
+                // This is Kafka's default. As an override, it stays in force if the brokers' default is lowered.
                 ("max.message.bytes", "1048588".to_owned()),
-                // A limit on the size would let one user push out the others' entries. Each user has a budget instead.
+                // A limit on the size would let one user push out the others' entries. The brokers limit the bytes that
+                // each user's entries may take in a day instead.
                 ("retention.bytes", "-1".to_owned()),
                 ("retention.ms", (400 * activity_reports::DAY_MS).to_string()),
                 ("segment.bytes", (16 << 20).to_string()),
                 (metadata::controller::PROTECTION, "true".to_owned()),
             ],
         ),
-        // A broker's own defaults count where they are set; otherwise the controller's do.
+        // A client's topic gets this broker's defaults where its configuration sets them, and else the controller's.
         _ => {
             // In the request, -1 selects the controller's default.
             let own = |key: &str| settings.explicit(key).map_or(-1, |_| number(key));

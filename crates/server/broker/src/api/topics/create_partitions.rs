@@ -32,13 +32,15 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
     let more = |topic: &wire::create_partitions_request::Topic| {
         let present = image.topic(&topic.name).map(|known| known.partitions.len());
         let more = present.map_or(0, |present| usize::try_from(topic.count).unwrap_or(0).saturating_sub(present));
-        // The controller rejects this many anyway.
+        // The controller rejects such a topic anyway, as it does an unknown one, so neither is charged.
         if more > MAX_PARTITIONS_PER_REQUEST { 0 } else { more }
     };
     let counts: Vec<usize> = request.topics.iter().map(more).collect();
 
-    // The error with which this broker rejects each topic, if any. The catalog topic, which lists the segments in the
-    // object store, counts as internal. A topic that passes is charged.
+    // The error with which this node rejects each topic, if any. The catalog topic, which lists the segments in the
+    // object store, counts as internal. `may_administer_topic` is true for all topics but the one that records the
+    // cluster's administrative changes, which also needs Alter or ClusterAction on the cluster. A topic that passes is
+    // charged, which can fail with THROTTLING_QUOTA_EXCEEDED.
     let refusals: Vec<_> = request
         .topics
         .iter()
@@ -82,6 +84,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
             Command::CreatePartitions(CreatePartitions { topics, validate_only: request.validate_only, seed });
         match context.ask_controller(command).await {
             Ok(Answer::CreatePartitions(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }
@@ -104,7 +107,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         }
     });
     let results = results.collect();
-    // This adds the quota's throttle time.
+    // `answer` wraps the response in an `Outcome` with the time for which the quota throttles the client.
     mutations.answer(CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() })
 }
 

@@ -29,6 +29,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         *occurrences.entry(topic.name.clone()).or_default() += 1;
     }
 
+    // Unlike `allows`, `would_allow` does not record a denial, because Create on each topic also suffices.
     let cluster_allows = context.would_allow(Operation::Create, Resource::CLUSTER);
     let refusal = |topic: &Asked| {
         if occurrences[&topic.name] > 1 {
@@ -36,6 +37,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         } else if !cluster_allows && !context.allows(Operation::Create, Resource::topic(&topic.name)) {
             Some((ErrorCode::TopicAuthorizationFailed, "not authorized to create the topic"))
         } else if !context.may_administer_topic(&topic.name) {
+            // Only `__vltava_history`, the log of administrative changes, can fail this check.
             Some((ErrorCode::TopicAuthorizationFailed, "creating the history's topic needs Alter on the cluster"))
         } else if topic.name == types::CLUSTER_METADATA {
             Some((ErrorCode::TopicAuthorizationFailed, "the name is reserved for the metadata log"))
@@ -44,7 +46,8 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         }
     };
 
-    // Each topic that passes this broker's checks is charged to the client's quota for partition mutations.
+    // Each topic that passes this broker's checks is charged to the client's `controller_mutation_rate` quota. Above
+    // the quota, `take` rejects the topic from version `STRICT_SINCE` on, and otherwise only adds throttle time.
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let counts: Vec<usize> = request.topics.iter().map(|topic| new_partitions(&context, topic)).collect();
     let asked = request.topics.iter().zip(&counts);
@@ -67,6 +70,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: request.validate_only, seed });
         match context.ask_controller(command).await {
             Ok(Answer::CreateTopics(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }
@@ -92,7 +96,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     mutations.answer(CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
-/// The error for a topic that turns on schema validation while some node would not enforce it.
+/// The error for a topic whose configs make brokers validate records against schemas, if some node would not do so.
 fn unenforced_validation(context: &Context, topic: &Asked) -> Option<(ErrorCode, Str)> {
     let resource = ConfigResource::topic(&topic.name);
     let mut configs = topic.configs.iter();

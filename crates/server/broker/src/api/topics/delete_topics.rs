@@ -19,6 +19,8 @@ use wire::{DeleteTopicsRequest, DeleteTopicsResponse};
 /// The first version that fails with THROTTLING_QUOTA_EXCEEDED when it exceeds the quota.
 const STRICT_SINCE: i16 = 5;
 
+/// Rejects the topics that fail this node's own checks, and passes the others to the controller in one command. A
+/// broker forwards the request to the active controller, so this normally runs there.
 pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Outcome<DeleteTopicsResponse> {
     let selectors: Vec<TopicSelector> = if context.version() >= 6 {
         let topics = request.topics.into_iter();
@@ -28,15 +30,18 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         names.map(|name| TopicSelector { name: Some(name), topic_id: Uuid::ZERO }).collect()
     };
 
-    // `None` marks a response that needs the controller's result.
+    // `responses` has one entry for each topic, in the request's order. `None` marks one that needs the controller's
+    // result, and `asked` has those topics.
     let mut responses = Vec::with_capacity(selectors.len());
     let mut asked = Vec::new();
     // Each deleted partition is charged to the client's quota for partition mutations.
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
+    // Unlike `allows`, `would_allow` does not audit a denial as a rejection, because Delete on the topic also suffices.
     let may_delete_all = context.would_allow(Operation::Delete, Resource::CLUSTER);
     for selector in selectors {
         let rejected = refusal(&context, &selector, may_delete_all);
         let rejected = rejected.or_else(|| {
+            // `take` fails only from `STRICT_SINCE` on. A topic that was rejected above is not charged.
             let exceeded = mutations.take(partitions(&context, &selector)).err();
             exceeded.map(|(code, message)| (code, Some(message.into())))
         });
@@ -49,6 +54,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         });
     }
 
+    // The partitions are counted for a refund now, because a deletion removes the topic from the metadata.
     let counts: Vec<usize> = asked.iter().map(|selector| partitions(&context, selector)).collect();
     // The error of each topic for which the controller returns no result.
     let mut failure = ErrorCode::UnknownServerError;
@@ -57,6 +63,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     if count > 0 {
         match context.ask_controller(Command::DeleteTopics(DeleteTopics { topics: asked.clone() })).await {
             Ok(Answer::DeleteTopics(answers)) => results = answers,
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => {}
             Err(code) => failure = code,
         }
@@ -109,7 +116,8 @@ fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) ->
     if !is_allowed || !context.may_administer_topic(name) {
         return Some((ErrorCode::TopicAuthorizationFailed, None));
     }
-    // The catalog topic lists the segments in the object store, so it cannot be deleted while the cluster needs it.
+    // The catalog topic lists the segments in the object store, so it cannot be deleted while a topic is tiered. One
+    // special client id overrides that, so that an operator can replace a corrupt catalog.
     let reason = (name == CATALOG_TOPIC).then(|| catalog_topic::why_needed(&image, context.client_id())).flatten()?;
     Some((ErrorCode::PolicyViolation, Some(reason.into())))
 }

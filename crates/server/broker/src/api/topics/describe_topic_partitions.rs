@@ -34,8 +34,8 @@ pub(crate) async fn handle(
     };
 
     let configured = context.node.settings.get_int("max.request.partition.size.limit").max(1);
-    // The number of partitions that still fit into this page. Both limits are at least 1, so that every page makes
-    // progress.
+    // The number of partitions that still fit into this page. A topic with an error takes none. Both limits are at
+    // least 1, so that every page makes progress.
     let mut remaining = configured.min(request.response_partition_limit.max(1)) as usize;
     let mut answer = DescribeTopicPartitionsResponse::default();
     for name in names {
@@ -45,8 +45,9 @@ pub(crate) async fn handle(
             Some(cursor) if name == cursor.topic_name => cursor.partition_index,
             _ => 0,
         };
+        // Authorization comes before the lookup, so that the error does not reveal whether the topic exists.
         if !context.allows(Operation::Describe, Resource::topic(&name)) {
-            // A request for all topics must not reveal the names of the others.
+            // A request for all topics must not reveal the names of those that the principal may not describe.
             if !lists_all {
                 answer.topics.push(rejected(name, ErrorCode::TopicAuthorizationFailed));
             }
@@ -55,6 +56,8 @@ pub(crate) async fn handle(
         let Some(topic) = image.topic(&name) else {
             let is_invalid = types::validate_topic_name(&name).is_err();
             let code = if is_invalid { ErrorCode::InvalidTopicException } else { ErrorCode::UnknownTopicOrPartition };
+            // This bit field has the principal's operations on the name. ACLs apply to it even if the topic does not
+            // exist.
             let topic_authorized_operations = context.allowed_bits(Resource::topic(&name));
             answer.topics.push(response::Topic { topic_authorized_operations, ..rejected(name, code) });
             continue;
@@ -66,6 +69,7 @@ pub(crate) async fn handle(
         }
         let described = describe(&context, &image, topic, first, remaining);
         remaining -= described.partitions.len();
+        // Partitions are numbered from 0 without gaps, so this is the first one that the page lacks.
         let next = first + described.partitions.len() as i32;
         let unfinished = (next as usize) < topic.partitions.len();
         answer.topics.push(described);
@@ -97,6 +101,7 @@ fn rejected(name: Str, code: ErrorCode) -> response::Topic {
 fn describe(context: &Context, image: &ClusterImage, topic: &Topic, first: i32, remaining: usize) -> response::Topic {
     let listener = context.session.listener();
     let partitions = topic.partitions.iter_from(&first).take(remaining).map(|(&number, partition)| {
+        // This is an error if the partition has no active leader, or if the leader lacks the client's listener.
         let error = placement::leader_error(image, partition, listener);
         response::Partition {
             error_code: error.code(),

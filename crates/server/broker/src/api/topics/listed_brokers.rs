@@ -21,6 +21,7 @@ pub(super) fn listed_brokers(context: &Context, request: &MetadataRequest) -> Ve
     let cluster = &context.node.cluster;
     let has_grace = request.topics.as_ref().is_some_and(|topics| !topics.is_empty()) && context.session.is_librdkafka();
     let image = cluster.image();
+    // An active broker is unfenced and not in controlled shutdown. `left_within` tests when it stopped being active.
     let listed = image
         .brokers()
         .values()

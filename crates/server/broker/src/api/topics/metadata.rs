@@ -36,17 +36,18 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
     let may_create = request.allow_auto_topic_creation || version < 4;
 
     // If this broker has just lost its connection to another one, wait briefly until that is fenced, so that the
-    // response does not name a dead leader.
+    // response does not name a dead leader. The request metrics leave this `delay` out.
     let delay = context.node.lost_brokers.await_failover().await;
     let mut topics = Vec::new();
     if all {
         let image = context.node.cluster.image();
+        // Unlike `allows`, `would_allow` does not record a denial. It is for checks that reject nothing by themselves.
         let visible =
             image.topics().filter(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
         topics.extend(visible.map(|topic| describe(&context, &image, topic, &request)));
     } else {
         let asked = request.topics.as_deref().unwrap_or_default();
-        // The name is ignored if the topic has an id.
+        // Each topic is listed once. For that comparison, the name of a topic that is requested by id is ignored.
         let goes_by_name = |topic: &Asked| topic.topic_id.is_zero() || version < FIRST_BY_ID;
         for asked in once(asked, |topic| (topic.topic_id, topic.name.as_deref().filter(|_| goes_by_name(topic)))) {
             topics.push(one(&context, asked, &request, may_create).await);
@@ -54,6 +55,8 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
     }
 
     // Every broker forwards to the active controller, so clients are given an active broker as the controller.
+    // The listed brokers are the active ones. For librdkafka, a request for specific topics also lists those that have
+    // just left.
     let response = MetadataResponse {
         brokers: listed_brokers(&context, &request),
         cluster_id: Some(context.node.cluster_id.clone()),
@@ -100,6 +103,7 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     if !(may_create && context.node.settings.get_bool("auto.create.topics.enable")) {
         return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
+    // A missing permission on the cluster is no denial yet, so only the check of the topic records one.
     if !context.would_allow(Operation::Create, Resource::CLUSTER)
         && !context.allows(Operation::Create, Resource::topic(name))
     {
@@ -112,10 +116,11 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     }
 
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;
-    // The partitions are charged to the client's mutation quota, which rejects them in every version of this API.
+    // The partitions are charged to the client's `controller_mutation_rate` quota. From version `strict_since` on, an
+    // exceeded quota rejects the creation instead of only throttling the client, so here it always does.
     let strict_since = 0;
     let mut mutations = Mutations::of(context, strict_since);
-    // Metadata has no error code for an exceeded quota, so the client retries.
+    // Metadata has no error code for an exceeded quota, so the client gets a retriable one.
     if mutations.take(partitions).is_err() {
         return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
@@ -129,6 +134,7 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
             }
         }
         code => {
+            // This request has not created the topic, so the quota is refunded.
             mutations.give_back(partitions);
             rejected(Some(name.clone()), code)
         }

@@ -4,7 +4,7 @@ use metadata::ClusterImage;
 use metadata::image::PartitionRegistration;
 use types::{ErrorCode, NodeId};
 
-/// Replicas on nodes that are not active.
+/// The replicas on brokers that are unregistered, fenced or in controlled shutdown.
 pub(crate) fn offline_replicas(image: &ClusterImage, partition: &PartitionRegistration) -> Vec<NodeId> {
     partition.replicas.iter().copied().filter(|&node| !image.is_active(node)).collect()
 }

@@ -39,21 +39,23 @@ async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), E
     }
 
     let number = partition_of(&request.group_id, offsets_partitions(context).await?);
-    // `client_version` is the transaction version. Clients of version 2, which bumps the epoch in each transaction, do
-    // not send this request.
+    // `client_version` is the transaction version (KIP-890). It is 0, because clients of version 2, which bumps the
+    // epoch in each transaction, do not send this request.
     let command = Command::AddPartitions(AddPartitions {
         transactional_id: request.transactional_id.clone(),
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         client_version: 0,
         partitions: Partitions::from([(Str::from_static(CONSUMER_OFFSETS), [number].into())]),
     });
+    // `ask` submits the command to the transaction coordinator, and waits for the result.
     ask::ask(&context.node, &request.transactional_id, command).await.map(|_| ())
 }
 
 /// The number of partitions that the offsets topic has, or will have once it can be created.
 async fn offsets_partitions(context: &Context) -> Result<usize, ErrorCode> {
     let existing = || context.node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
-    // `auto_create` returns this code if the outcome of the creation is unknown.
+    // `auto_create` returns this code if the outcome of the creation is unknown. After any other failure, the
+    // configured number of partitions applies.
     if existing().is_none() && auto_create(context, CONSUMER_OFFSETS).await == ErrorCode::LeaderNotAvailable {
         // The topic may exist without this broker knowing, and the transaction's markers would then skip it.
         return Err(ErrorCode::CoordinatorNotAvailable);

@@ -38,6 +38,8 @@ fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), Err
         Some(id) if !context.allows(Operation::Write, Resource::transactional_id(id)) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
+        // Unlike `allows`, `would_allow` does not treat a denial as a rejection, because the second permission also
+        // suffices.
         None if !context.would_allow(Operation::IdempotentWrite, Resource::CLUSTER)
             && !context.allows_any(Operation::Write, ResourceType::Topic) =>
         {
@@ -61,9 +63,11 @@ async fn producer(context: &Context, request: InitProducerIdRequest) -> Result<P
         return Err(ErrorCode::InvalidRequest);
     }
 
-    // A recovering producer sends its current id and epoch, and any other sends -1.
+    // A producer that recovers from an error sends its current id and epoch, and any other sends -1. The coordinator
+    // compares them with its own, so that a fenced producer cannot take the transactional id back.
     let expected = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    // The command may need an unused producer id, which `ask_producer` supplies.
+    // `ask_producer` runs the command on the transaction coordinator. It supplies an unused producer id, which is
+    // needed for a new transactional id, and when the epochs of the old producer id are used up.
     let command = |fresh_producer_id| {
         Command::InitProducerId(InitProducerId {
             transactional_id: transactional_id.clone(),

@@ -29,7 +29,7 @@ const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let rejected = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
-    // A request with an expression holds the permit for slow work, which one request has at a time.
+    // A request with an expression first waits for the node's permit for slow work, which one request has at a time.
     let pattern = match expression(request.transactional_id_pattern) {
         Ok(Some(text)) => Some((text, context.node.memory.work.reserve_blocking_thread().await)),
         Ok(None) => None,
@@ -48,19 +48,21 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         longer_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     });
 
+    // The node runs one coordinator for each partition of `__transaction_state` that it leads. `answers` has their
+    // lists, and `loading` says whether any of them is still loading.
     let (answers, loading) = context.node.broker().transactions.ask_all(command).await;
     if loading {
         return rejected(ErrorCode::CoordinatorLoadInProgress);
     }
 
-    let listed = answers.into_iter().filter_map(|answer| match answer {
-        Answer::Listed(listed) => listed.ok(),
-        _ => None,
-    });
+    let listed = match merge(answers) {
+        Ok(listed) => listed,
+        Err(code) => return rejected(code),
+    };
     let is_visible = |transaction: &ListedTransaction| {
         context.allows(Operation::Describe, Resource::transactional_id(&transaction.transactional_id))
     };
-    let mut listed: Vec<ListedTransaction> = listed.flatten().filter(is_visible).collect();
+    let mut listed: Vec<ListedTransaction> = listed.into_iter().filter(is_visible).collect();
 
     if let Some((text, turn)) = pattern {
         let clock = context.node.clock.clone();
@@ -73,6 +75,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         match matched.await {
             Ok(Some(matched)) => listed = matched,
             Ok(None) => return rejected(ErrorCode::InvalidRegularExpression),
+            // The blocking task has panicked or was cancelled.
             Err(_) => return rejected(ErrorCode::UnknownServerError),
         }
     }
@@ -88,6 +91,16 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         transaction_states: transaction_states.collect(),
         ..ListTransactionsResponse::default()
     }
+}
+
+/// The transactions of all coordinators. One that has failed fails the request, because the list would lack some.
+fn merge(answers: Vec<Answer>) -> Result<Vec<ListedTransaction>, ErrorCode> {
+    let mut all = Vec::new();
+    for answer in answers {
+        let Answer::Listed(listed) = answer else { return Err(ErrorCode::UnknownServerError) };
+        all.extend(listed?);
+    }
+    Ok(all)
 }
 
 /// Returns the request's expression, or `None` if it is empty.
@@ -140,5 +153,11 @@ mod tests {
         let one = |id: &str| ListedTransaction { transactional_id: id.into(), producer_id: 0, state: State::Empty };
         assert_eq!(matching("a", vec![one("a"), one("b")], || false), Some(vec![one("a")]));
         assert_eq!(matching("a", vec![one("a"), one("b")], || true), None);
+    }
+
+    #[test]
+    fn failure_of_one_coordinator_fails_the_list() {
+        let answers = vec![Answer::Listed(Ok(Vec::new())), Answer::Listed(Err(ErrorCode::CoordinatorNotAvailable))];
+        assert_eq!(merge(answers).err(), Some(ErrorCode::CoordinatorNotAvailable));
     }
 }

@@ -30,11 +30,11 @@ const WORKING_BYTES_PER_SECOND: f64 = 1_000_000.0;
 pub(super) struct DiskCheck {
     pub(super) path: Str,
     directory: Arc<LogDirectory>,
-    /// As in [`Problem::directory`].
+    /// The directory's id in a reported problem. Zero stands for all replicas of the broker.
     id: Uuid,
     has_replicas: bool,
     has_metadata: bool,
-    /// Absent for a disk in memory.
+    /// The disk's system calls in flight. Absent for a disk in memory.
     calls: Option<Arc<Calls>>,
     /// The probe in flight, and whether it fsyncs.
     probe: Option<(oneshot::Receiver<()>, bool)>,
@@ -88,8 +88,7 @@ impl DiskCheck {
         let of_replicas = if node.broker.is_some() { node.directories.iter().count() } else { 0 };
         let checks = node.directories.with_metadata().enumerate().map(|(index, directory)| DiskCheck {
             path: directory.path().display().to_string().into(),
-            // Zero means that the directory has all replicas. A sole directory uses it, because old metadata versions
-            // do not assign replicas to directories.
+            // A sole directory has the id zero, because old metadata versions do not assign replicas to directories.
             id: if of_replicas == 1 && index == 0 { Uuid::ZERO } else { directory.id() },
             has_replicas: index < of_replicas,
             has_metadata: directory.id() == node.directory_id,
@@ -107,22 +106,24 @@ impl DiskCheck {
         checks.collect()
     }
 
-    /// Returns the disk's symptoms, each with its age. `is_alone` means that the cluster has no other node.
-    /// `is_in_question` means that another node's disk hangs, so this one must show that it works.
+    /// Returns the disk's symptoms, each with how long it has lasted. `elapsed` is the time since the previous check.
+    /// `is_alone` means that the cluster has no other node. `is_in_question` means that another node's disk hangs, so
+    /// this one must show with an fsync that it works.
     pub(super) fn check(&mut self, elapsed: Duration, is_alone: bool, is_in_question: bool) -> Vec<Symptom> {
         let has_late = |call| self.calls.as_ref().is_some_and(|calls| calls.has_late(call));
         let [has_late_call, has_late_other, has_late_fsync] = [Call::Brief, Call::Lengthy, Call::Fsync].map(has_late);
         self.has_late_lengthy_call = has_late_other || has_late_fsync;
         if has_late_call {
-            // The next writes then stay off the worker threads.
+            // The next writes then avoid blocking the runtime's worker threads, which also serve the connections.
             self.directory.expect_slow_writes();
         }
 
         let late = [has_late_call, self.poll_probe(), has_late_fsync];
+        // The block device's statistics show whether it is saturated, which matters only while a call is late.
         let work = self.calls.as_ref().filter(|_| late.contains(&true)).and_then(|calls| calls.device_work());
         let hangs_for = self.waits.advance(elapsed, late, work);
 
-        // A passed test counts only for the hang that has caused it.
+        // A completed probe with an fsync counts only until the other node's hang ends.
         self.has_passed &= is_in_question;
         self.start_probe(elapsed, is_alone, is_in_question || self.has_late_lengthy_call);
 
@@ -155,6 +156,7 @@ impl DiskCheck {
         self.since_probe += elapsed;
         self.since_fsync += elapsed;
         let fsyncs = wants_fsync && self.since_fsync >= TEST_INTERVAL;
+        // A probe with an fsync waits for `TEST_INTERVAL`, and one without for the shorter `CALM_INTERVAL`.
         let is_due = fsyncs || !is_alone && self.since_probe >= CALM_INTERVAL;
         if !is_due || self.probe.is_some() || !self.is_online() {
             return;
@@ -169,7 +171,7 @@ impl DiskCheck {
         self.probe = Some((tasks::blocking(move || drop(probe(&disk, &path, fsyncs))), fsyncs));
     }
 
-    /// Does anything wait for this disk?
+    /// Whether any call or probe on this disk is late.
     pub(super) fn is_late(&self) -> bool {
         !self.waits.brief.max(self.waits.probe).is_zero() || self.has_late_lengthy_call
     }
@@ -179,8 +181,8 @@ impl DiskCheck {
         self.has_metadata && !self.waits.unsaturated_for.is_zero()
     }
 
-    /// Has an fsync completed since another node's disk began to hang?
-    /// An offline directory passes, because it is no longer probed.
+    /// Whether an fsync has completed since another node's disk began to hang. An offline directory passes, because it
+    /// is no longer probed.
     pub(super) fn has_passed(&self) -> bool {
         self.has_passed || !self.is_online()
     }
@@ -189,8 +191,8 @@ impl DiskCheck {
         self.has_replicas && self.is_online() && self.directory.space_level() == SpaceLevel::Enough
     }
 
-    /// A suspicion of a full disk, if this one is low on space. Replicas fill their disks together, so one that is
-    /// nearly full does not take over from a full one.
+    /// A suspicion of a full disk, if this one is low on space or offline. Replicas fill their disks together, so one
+    /// that is nearly full does not take over from a full one.
     pub(super) fn low_space(&self) -> Option<Problem> {
         let cause = Cause::FullDisk;
         let stage = Stage::Suspected;

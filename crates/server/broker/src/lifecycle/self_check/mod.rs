@@ -63,6 +63,7 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
             biased;
             () = stopped.cancelled() => {}
             () = check.repeat() => {}
+            // This sends the node's reports, and acts on those of all nodes while this one is the active controller.
             () = fitness.run() => {}
         }
     };
@@ -90,15 +91,21 @@ async fn on_workers(node: &Node, symptom: &Notify) {
 
 struct SelfCheck {
     node: Arc<Node>,
+    /// Wakes `on_workers` when a check has found a symptom.
     symptom: Arc<Notify>,
+    /// The node's runtimes, whose workers are woken while there is a symptom.
     runtimes: Vec<Handle>,
+    /// Turns symptoms into problems.
     judge: Judge,
     disks: Vec<DiskCheck>,
     store: StoreCheck,
     /// The broker has been active in this process.
     has_served: bool,
+    /// The offset of the applied metadata at the last check.
     published: Offset,
+    /// How long committed metadata has waited without progress.
     stuck_for: Duration,
+    /// How long that has counted as a symptom.
     stale_for: Duration,
     /// How long other nodes have had each cause.
     in_question: BTreeMap<Cause, Duration>,
@@ -139,7 +146,8 @@ impl SelfCheck {
             let began = self.node.clock.monotonic();
             let interval = self.check(elapsed);
             ticker.sleep(self.aligned(interval)).await;
-            // A shortened interval counts in full, so that no age misses a threshold by a few milliseconds.
+            // A shortened interval counts in full, so that no age misses a threshold by a few milliseconds. The upper
+            // bound keeps a pause of the process out of the ages.
             elapsed = self.node.clock.monotonic().saturating_sub(began).clamp(interval, interval + ALERT_INTERVAL);
         }
     }
@@ -150,12 +158,15 @@ impl SelfCheck {
         let node = self.node.clone();
         let image = self.node.cluster.image();
         let is_alone = image.brokers().keys().chain(image.controllers().keys()).all(|&id| id == node.id);
+        // The incarnation id tells this process's registration from an earlier one. Until the broker is unfenced, it
+        // may still be loading, so a lag of its metadata is no symptom.
         self.has_served |=
             image.broker(node.id).is_some_and(|broker| broker.incarnation_id == node.incarnation_id && !broker.fenced);
 
         for cause in Cause::ALL {
             if node.fitness.is_in_question(cause) {
-                // The controller's response arrives right after a check, so the first interval counts too.
+                // The active controller reports the other nodes' problems in its response to this node's report. That
+                // arrives right after a check, so the first interval counts too.
                 *self.in_question.entry(cause).or_default() += elapsed;
             } else {
                 self.in_question.remove(&cause);
@@ -163,10 +174,13 @@ impl SelfCheck {
         }
 
         let mut symptoms = Vec::new();
+        // While another node's disk hangs, this node's disks must show that they work.
         let tests_disks = self.in_question.contains_key(&Cause::HungDisk);
         for disk in self.disks.iter_mut() {
             symptoms.extend(disk.check(elapsed, is_alone, tests_disks));
         }
+        // These two are how long the metadata has been stale, and how long the object store has been failing. Each is
+        // `None` without a symptom.
         let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|symptom| symptom.cause == Cause::HungDisk));
         let failing_for = self.store.check(&node, elapsed, self.in_question.contains_key(&Cause::DeniedStore));
         for (cause, age) in [(Cause::StaleMetadata, stale_for), (Cause::DeniedStore, failing_for)] {
@@ -175,24 +189,31 @@ impl SelfCheck {
         }
 
         let mut problems = self.judge.judge(node.clock.monotonic(), &symptoms);
+        // The controller learns from `passed` which of the other nodes' faults this node does not share.
         let passed =
             self.in_question.keys().copied().filter(|&cause| self.has_passed(cause, &symptoms, &problems)).collect();
-        // A disk that is nearly full is reported too, so that it does not take over from the full one.
+        // While another node's disk is full, a disk that is nearly full is reported too, so that the controller does
+        // not move work to it.
         if self.in_question.contains_key(&Cause::FullDisk) {
             problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
         }
 
         self.suspend_lease(&problems);
+        // `publish` hands the result to the tasks that send it to the active controller. The last argument is true if
+        // the disk with the metadata log hangs. This node's controller then acts on no report, because its write would
+        // block.
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
         self.raise_conditions();
         self.log_conditions();
         self.disconnect_clients(&image);
         if !symptoms.is_empty() {
             self.symptom.notify_one();
-            // A worker that blocks on the disk may have been the one that polled its runtime's sockets.
+            // A worker that blocks on the disk may have been the one that polled its runtime's sockets. An idle one
+            // that is woken takes them over.
             self.runtimes.iter().for_each(runtime::wake_worker);
         }
 
+        // `is_waiting` holds while a test of the store or an upload is outstanding.
         let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {
             (true, _) => ALERT_INTERVAL,
@@ -215,7 +236,7 @@ impl SelfCheck {
         let node = &self.node;
         let published = self.node.cluster.published_offset();
         // One large change can take seconds, on all brokers at once. So it counts as progress that the metadata was
-        // applied to any replica since the last check.
+        // applied to any replica since the last check. `roles` is the flag for that, and `take` clears it.
         let is_working = node.broker.as_ref()?.partitions.activity().roles.take();
         let has_advanced = std::mem::replace(&mut self.published, published) != published;
         let is_stuck = self.has_served && published < node.fitness.committed_offset() && !is_working && !has_advanced;
@@ -229,7 +250,7 @@ impl SelfCheck {
         is_stale.then_some(self.stale_for)
     }
 
-    /// Has this node shown that it does not share a fault of another?
+    /// Whether this node has shown that it does not share a fault of another.
     fn has_passed(&self, cause: Cause, symptoms: &[Symptom], problems: &[Problem]) -> bool {
         let is_free = !symptoms.iter().any(|symptom| symptom.cause == cause)
             && !problems.iter().any(|problem| problem.cause == cause);
@@ -241,7 +262,9 @@ impl SelfCheck {
                 let has_recovered = |disk: &DiskCheck| !problems.iter().any(|problem| problem.path == disk.path);
                 has_waited && self.disks.iter().any(|disk| disk.has_space() && has_recovered(disk))
             }
+            // `stops_node` holds for a cause that stops all of the node's replicas, such as a hung disk.
             Cause::StaleMetadata => is_free && has_waited && !problems.iter().any(|problem| problem.cause.stops_node()),
+            // The store has passed if its last test, made after it began to fail on the other broker, has succeeded.
             Cause::DeniedStore => !problems.iter().any(|problem| problem.cause == cause) && self.store.has_passed(),
         }
     }
@@ -278,19 +301,23 @@ impl SelfCheck {
             Stage::Confirmed => self.node.fitness.has_fit_peer(),
             Stage::Recovering => false,
         };
+        // `stops_node` holds for a cause that stops all of the node's replicas, such as a hung disk.
         let is_suspended = problems.iter().any(|problem| problem.cause.stops_node() && may_be_replaced(problem));
         self.node.detector.lease.acks.set_suspended(is_suspended);
     }
 
     /// Disconnects the clients of a broker that has been replaced as a leader. A leader that cannot apply its
-    /// replacement keeps its clients waiting. After a disconnect they refresh their metadata. The first disconnect
-    /// comes a check later than the change, when the other brokers have applied it. `image` dates from before this
-    /// check's report, so the first image of a hang still has all leaders.
+    /// replacement keeps its clients waiting, and a disconnect makes them refresh their metadata. The first disconnect
+    /// comes one check after the change, when the other brokers have applied it.
+    ///
+    /// `image` was read before this check's report, so at the first check of a hang it shows no leader moved yet.
     fn disconnect_clients(&mut self, image: &ClusterImage) {
         let now = self.node.clock.monotonic();
         // Other brokers have taken over, while this one's metadata still sends clients here.
         let misleads = self.node.fitness.misleads_clients();
         if let Some(broker) = &self.node.broker {
+            // With this flag, a Produce request that would wait for a slow disk is rejected, so that it finds the new
+            // leader.
             let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
             if misleads && !was_replaced {
                 // The leaders have just moved, so the pause after an earlier disconnect must not apply.
@@ -307,6 +334,8 @@ impl SelfCheck {
             self.disconnect = self.disconnect.filter(|&(_, count)| count == 0);
         }
 
+        // A fit peer is another broker that is free of this node's problems. `needs_disconnect` holds if leaders have
+        // just moved away during the hang, or if none is left.
         let holds_clients = self.node.fitness.has_fit_peer() && self.moved_leaders.needs_disconnect();
         self.disconnect = match self.disconnect {
             _ if !misleads && !holds_clients => None,

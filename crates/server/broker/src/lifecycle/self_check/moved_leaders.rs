@@ -1,4 +1,4 @@
-//! Decides whether a disconnect helps the clients of a broker whose disk hangs.
+//! Decides whether a broker whose disk hangs should disconnect its clients, which makes them refresh their metadata.
 //!
 //! It helps when leaders have moved. Leaders in a healthy directory can stay, and a disconnect disturbs their clients.
 

@@ -1,7 +1,8 @@
 //! Checks whether the broker can write to the object store.
 //!
-//! A failed request or a late upload starts tests, which write one small object. The symptom lasts until a test or an
-//! upload succeeds. A WAL upload that keeps failing takes the place of the tests, because it may fail where they pass.
+//! A failed request or a late upload starts tests, which write one small object. The *symptom*, which is the failure
+//! that `check` reports, lasts until a test or an upload succeeds. A WAL upload that keeps failing takes the place of
+//! the tests, because it may fail where they pass.
 //! A broker whose requests succeed sends no test, unless another broker's fail.
 //!
 //! The *WAL* is the log of the diskless topics in the object store. The store is *unproven* from the start of a test
@@ -38,8 +39,9 @@ pub(super) struct StoreCheck {
 }
 
 impl StoreCheck {
-    /// Returns how long the store has been failing; `None` if it works, or if there is none. `is_in_question` means
-    /// that it fails on another broker.
+    /// Returns how long the store has been failing; `None` if it works, or if there is none. `elapsed` is the time
+    /// since the last call. `is_in_question` means that the store fails on another broker. This one then tests it too,
+    /// because a pass shows that the fault is not shared.
     pub(super) fn check(&mut self, node: &Node, elapsed: Duration, is_in_question: bool) -> Option<Duration> {
         let broker = node.broker.as_ref()?;
         let wal = broker.wal.as_ref()?;
@@ -60,6 +62,7 @@ impl StoreCheck {
             self.mark_unproven();
         }
 
+        // A pass counts only while the store is in question. Without a new result, the last one stays.
         self.has_passed = is_in_question && result.unwrap_or(self.has_passed);
         self.has_failed |= result == Some(false);
         if result == Some(true) || has_uploaded {
@@ -75,11 +78,14 @@ impl StoreCheck {
 
         // A test that is only outstanding is no symptom until it is late.
         let age = self.unproven_for.filter(|&age| self.has_failed || age >= LATE_AFTER);
-        // The followers get the records that wait for their upload well before one of them may be elected.
+        // After `vltava.fitness.timeout.ms`, replicas on brokers that can write to the store take over. After half of
+        // that time, `are_failing` gives the followers the records that wait for their upload, so that a new leader has
+        // those that were acknowledged with `acks=1`.
         let are_failing = age.is_some_and(|age| age >= node.fitness.timeout / 2);
         let uploads = &broker.partitions.store().uploads;
         uploads.are_failing.store(are_failing, Ordering::Relaxed);
-        // A fit peer is another broker that can write to the store, and so is about to take over.
+        // A fit peer is another broker that can write to the store, and so is about to take over. Diskless partitions
+        // may then reject appends.
         uploads.await_successor.store(are_failing && node.fitness.has_fit_peer(), Ordering::Relaxed);
         age
     }
@@ -106,6 +112,7 @@ impl StoreCheck {
 
         let (sender, result) = oneshot::channel();
         let wal = wal.clone();
+        // For diskless topics the test object lies among the WAL objects, because a store may deny writes by name.
         tasks::spawn(async move {
             // The node may be stopping, so the receiver may be gone.
             let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write(is_diskless)).await == Some(true));
@@ -120,18 +127,18 @@ impl StoreCheck {
         self.unproven_for.get_or_insert(self.uploads_wait.min(LATE_AFTER / 2));
     }
 
-    /// Is a test or an upload outstanding?
+    /// Whether a test or an upload is outstanding.
     pub(super) fn is_waiting(&self) -> bool {
         self.test.is_some() || !self.uploads_wait.is_zero()
     }
 
-    /// Has the last test succeeded, and was that after the store began to fail on another broker?
+    /// Whether the last test has succeeded, after the store began to fail on another broker.
     pub(super) fn has_passed(&self) -> bool {
         self.has_passed
     }
 }
 
-/// Has this broker a replica of a topic with this key set to true?
+/// Whether this broker has a replica of a topic with this key set to true.
 fn has_replica_with(node: &Node, key: &str) -> bool {
     let image = node.cluster.image();
     image.topics().any(|topic| {

@@ -18,15 +18,18 @@ impl Driver {
             self.deactivate();
         }
         let Some((epoch, start)) = self.leading else { return };
+        // `start` is the offset of the epoch's first record, which must be committed too.
         if self.active.is_some() || self.committed_end <= start || self.machine.append_epoch() != Some(epoch) {
             return;
         }
+        // The uncommitted records before `on_disk_end` were replayed or fetched, so they belong to earlier epochs.
         debug_assert!(self.on_disk_end <= self.committed_end, "earlier epochs are applied");
         let mut active = Active::new(epoch, self.parts.controller.clone(), self.committed.clone());
         // The first command writes the bootstrap records if the log lacks them. No caller waits for its response.
         let activate = Command::Activate(Activate { bootstrap: self.parts.bootstrap.clone() });
         active.decide(activate, None, self.log.end(), self.now());
         self.active = Some(active);
+        // `notes` keeps the numbers for the metrics.
         self.notes.activated();
     }
 
@@ -45,7 +48,7 @@ impl Driver {
         // A driver is blocked while its disk is full. A blocked observer keeps the leader that it knows. Its heartbeats
         // and fitness reports continue, so the controller moves only what fitter replicas can take.
         let is_blocked_voter = self.disk.is_blocked && self.machine.is_voter();
-        // The quorum rejects a leader whose log is unrelated to this node's.
+        // `rejects_leader` means that the leader's log does not share its history with this node's.
         let leader = leader.filter(|_| !is_blocked_voter && !self.machine.rejects_leader());
         let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
         self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
@@ -121,13 +124,14 @@ impl Driver {
         active.expire(now);
     }
 
-    /// Appends what the controller has decided.
-    /// An error means that the log has failed and the node must stop.
+    /// Appends what the controller has decided. An error means that the log has failed and the node must stop.
     pub(super) fn write(&mut self) -> Result<(), String> {
         let now = self.now();
         let can_resign = !self.is_sole_voter();
         let Some(active) = &mut self.active else { return Ok(()) };
         let epoch = active.epoch;
+        // Each draft has the records of one decision, which is the handling of one request or timeout. Each record
+        // comes with the version in which to write it.
         let drafts = active.take_drafts();
         if drafts.is_empty() {
             return Ok(());
@@ -138,9 +142,11 @@ impl Driver {
         let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
             Ok(end_offset) => end_offset,
             Err(AppendFailure::Broken(reason)) => return Err(reason),
-            // The commands fail with NOT_CONTROLLER, so that they are retried at the successor.
+            // The disk is full, and nothing was appended. The commands fail with NOT_CONTROLLER, so that they are
+            // retried at the successor.
             Err(AppendFailure::Full(_)) if can_resign => {
                 self.deactivate();
+                // This tells the quorum that the log is not writable, and schedules a retry.
                 return self.disk_is_full();
             }
             // A sole voter has no successor. It stays active, and forgets the decisions that it could not write.
@@ -148,6 +154,8 @@ impl Driver {
                 tracing::warn!(
                     "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
                 );
+                // The controller's image includes the lost decisions, so it is rebuilt from the records in the log.
+                // `roll_back` fails their commands with KAFKA_STORAGE_ERROR.
                 let mut image = self.committed.clone();
                 self.uncommitted
                     .iter()
@@ -158,9 +166,12 @@ impl Driver {
             }
         };
 
+        // `since_snapshot` is the log's bytes after the last snapshot. `status` and `notes` keep numbers for the
+        // metrics.
         self.since_snapshot += self.log.size().saturating_sub(size_before);
         self.parts.kraft.status().records.add((end_offset - base) as u64);
         self.notes.wrote(end_offset, now);
+        // The records stay in memory until they are committed. The quorum's state machine then learns of the append.
         self.uncommitted.extend((base..).zip(drafts.into_iter().flatten().map(|(record, _)| record)));
         self.input(Input::Appended { epoch, end_offset })
     }

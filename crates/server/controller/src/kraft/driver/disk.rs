@@ -3,9 +3,9 @@
 //! Workers fsync the log and write snapshots. The other durable writes block the driver, which reports their duration
 //! to the state machine.
 //!
-//! A voter whose disk is full, or whose fsync hangs, resigns and does not stand. If the write that failed is an output
-//! of the state machine, the driver of a voter or an observer is blocked: it holds the remaining outputs and drops all
-//! messages until that write succeeds. To the quorum this is a paused process.
+//! A voter whose disk is full, or whose fsync hangs, resigns and does not become a candidate. If the write that failed
+//! is an output of the state machine, the driver of a voter or an observer is blocked: it holds the remaining outputs
+//! and drops all messages until that write succeeds. To the quorum this is a paused process.
 
 use std::time::Duration;
 
@@ -30,12 +30,14 @@ const FETCH_TIMEOUTS_PER_FSYNC: u32 = 5;
 /// The driver's writes that are in progress or have failed.
 pub(super) struct DiskState {
     fsyncs: Worker<Result<Input, String>>,
+    /// The input that reports the next fsync, while that waits for the worker.
     next_fsync: Option<Input>,
     /// When the fsync in progress counts as hung, measured from its start.
     fsync_timeout: Duration,
     snapshots: Worker<Result<SnapshotInfo, String>>,
     /// Set while the disk is full.
     retry_at: Option<Duration>,
+    /// An output of the state machine has failed on a full disk, and waits for its retry.
     pub(super) is_blocked: bool,
     /// The value that was last reported to the state machine.
     is_writable: bool,
@@ -63,8 +65,8 @@ impl DiskState {
     }
 }
 
-/// The caller must have called `begin_write(Write::Log)`.
-/// Fsyncs the log, and returns `done`, the input that reports this to the quorum.
+/// Fsyncs the log, and returns `done`, the input that reports this to the quorum. The caller must have called
+/// `begin_write(Write::Log)`.
 fn fsync(log: &MetadataLog, kraft: &Kraft, done: Input) -> Result<Input, String> {
     // A planted canary is a deliberate bug that only tests turn on.
     if !types::canary::planted("metadata-not-synced") {
@@ -90,8 +92,8 @@ impl Driver {
         self.machine.is_voter() && self.machine.voters().len() == 1
     }
 
-    /// Carries out `Output::Sync`. A sole voter has no election to lose, so it saves the thread switch.
-    /// Returns the input that reports the fsync if it is complete, and `None` if the worker will do it.
+    /// Carries out `Output::Sync`. Returns the input that reports the fsync if it is complete, and `None` if the worker
+    /// will do it. A sole voter cannot lose an election while it is blocked, so it fsyncs on this thread.
     pub(super) fn sync(&mut self, end_offset: Offset, epoch: LeaderEpoch) -> Result<Option<Input>, String> {
         let done = Input::LogSynced { end_offset, epoch };
         if self.is_sole_voter() {
@@ -109,7 +111,8 @@ impl Driver {
         let Some(done) = self.disk.next_fsync.take_if(|_| is_idle) else { return Ok(()) };
         let now = self.parts.clock.monotonic();
         let timeout = tasks::millis(self.parts.quorum.fetch_timeout_ms) * FETCH_TIMEOUTS_PER_FSYNC;
-        // The first fsync in an epoch or a segment includes the directory, so a slow disk gets time for one more.
+        // The first fsync in an epoch or a segment includes the directory, so a slow disk gets time for one more. `own`
+        // is the duration of a recent slow fsync of this node, if there was one.
         self.disk.fsync_timeout = timeout + self.parts.kraft.0.slow_fsyncs.own(now).unwrap_or_default().min(timeout);
 
         let log = self.log.clone();
@@ -126,11 +129,11 @@ impl Driver {
         persisted
     }
 
-    /// Runs a durable write on the driver's thread. Its time counts against no other node.
-    /// The state machine learns the duration, so that it does not take the pause for the silence of its peers.
+    /// Runs a durable write on the driver's thread. The state machine learns the duration, so that it does not take the
+    /// pause for the silence of its peers.
     pub(super) fn write_blocking<E>(&mut self, write: impl FnOnce(&MetadataLog) -> Result<(), E>) -> Result<(), E> {
         let began = self.parts.clock.monotonic();
-        // A write to a full disk is repeated, and must not extend the timers each time.
+        // A failure reports no duration: a write to a full disk is repeated, and must not extend the timers each time.
         write(&self.log)?;
         self.machine.write_returned(self.parts.clock.monotonic().saturating_sub(began));
         // The messages that follow the write report its duration.
@@ -169,12 +172,12 @@ impl Driver {
     /// A write has failed for lack of space, and this node is not the sole voter.
     pub(super) fn disk_is_full(&mut self) -> Result<(), String> {
         self.disk.retry_at = Some(self.parts.clock.monotonic() + RETRY_INTERVAL);
-        // The next round announces that the controller is not here.
+        // The driver's next round announces that this node is not the active controller.
         self.parts.kraft.0.driver.wake();
         self.report_writable()
     }
 
-    /// Tells the operator and the quorum when the disk stops or starts being writable.
+    /// Logs it, and reports it to the quorum, when the disk stops or starts being writable.
     fn report_writable(&mut self) -> Result<(), String> {
         let hangs = self.fsync_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic());
         let problem = match self.disk.retry_at {
@@ -219,12 +222,14 @@ impl Driver {
     /// Starts writing a snapshot of the committed image on a worker, once enough bytes have been appended since the
     /// last.
     pub(super) fn snapshot_if_due(&mut self) -> Result<(), String> {
+        // `committed` is the image of the records before `committed_end`, and `snapshot_bytes` is the threshold.
         // A snapshot must not end inside a metadata transaction.
         let is_due = self.since_snapshot >= self.parts.snapshot_bytes && !self.committed.in_transaction();
         if !is_due || self.disk.snapshots.busy_since().is_some() {
             return Ok(());
         }
-        // There is no point to snapshot if a snapshot already ends there.
+        // `point` has the snapshot's id, and the voters at that offset. It is `None` if a snapshot already ends there,
+        // or if the log lacks the record before that offset or the voter set of a dynamic quorum.
         let Some(point) = self.machine.snapshot_point(self.committed_end) else { return Ok(()) };
         // Only a dynamic quorum has its voters in the log, and so in snapshots.
         let quorum = point.voters.map_or_else(Vec::new, |voters| {
@@ -236,8 +241,9 @@ impl Driver {
         let log = self.log.clone();
         let image = self.committed.published().clone();
         self.disk.snapshots.start(now.monotonic, move || {
-            // The records are streamed from the image, so that they need not be in memory together.
+            // `records` stays empty, because they are streamed from the image and so need not be in memory together.
             let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
+            // The log is fsynced first, so that a crash cannot leave it shorter than the snapshot.
             log.sync()?;
             log.write_snapshot(
                 point.id,
@@ -254,10 +260,12 @@ impl Driver {
         if let Ok(facts) = &written
             && (self.disk.is_blocked || self.machine.snapshot_point(facts.id.end_offset).is_none())
         {
-            // The leader's snapshot has replaced the log meanwhile, or the space is needed.
+            // The snapshot is discarded: the leader's has replaced the log meanwhile, or a full disk needs the space.
             let _ = self.log.disk.remove_file(&self.log.path.join(facts.id.file_name()));
             return Ok(());
         }
+        // If the log exceeds `metadata.max.retention.bytes`, `trim_to` deletes the records before the snapshot and
+        // returns the new log start offset. Otherwise it returns `None`.
         let stored = written.and_then(|facts| {
             // The first batch, which shows the origin, may be deleted now, so the origin must be in its file first.
             self.store_identity()?;

@@ -1,4 +1,4 @@
-//! Rebuilds a coordinator's ledger from its log.
+//! Rebuilds a coordinator's ledger, which is its replicated state machine, from its log.
 
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Activates the ledger, and first runs the commands that were buffered meanwhile.
-    /// The ledger is the replicated state. `resume` builds the soft state, which exists only in memory.
+    /// Activates the ledger, and then runs the commands that were buffered during the load. `resume` builds the soft
+    /// state, which exists only in memory.
     pub(super) fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
         let soft = ledger.resume(state.options.clone(), &self.world, &self.counted.rejections, self.now());
         state.phase = Phase::Ready(Box::new((ledger, soft)));
@@ -79,15 +79,18 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Applies the records from `offset` to the log's end to an empty ledger.
+    /// Applies the records from `offset` to the log's end to an empty ledger. Also returns the parts of its state whose
+    /// records are not committed yet.
     fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
         let mut uncommitted = Uncommitted::default();
+        // The records below this offset are as durable as `acks=all` promises.
         let committed = self.safe_end();
         let mut ledger = L::default();
         let end = self.partition.log_end();
 
         while offset < end {
-            // `read_own` reads the coordinator's own partition.
+            // `read_own` also returns records above the high watermark. It returns whole batches, at least one, or
+            // `None` if no batch is left.
             let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
             let Some(slice) = slice else { break };
             let bytes = slice.read().map_err(|error| error.to_string())?;
@@ -98,15 +101,19 @@ impl<L: Hosted> Host<L> {
 
                 let size = batch.bytes().len();
                 let next = batch.header().next_offset();
+                // This is the batch as `Bytes`, which the decoded records can share without a copy.
                 let whole = bytes.slice(position..position + size);
                 position += size;
+                // A batch that ends before `offset` is skipped. One that contains it is applied whole.
                 if next > offset {
                     let records = L::decode(&whole).map_err(|error| error.to_string())?;
+                    // A ledger may need the offsets of its records.
                     ledger.start_batch(batch.header().base_offset());
                     for record in records.iter() {
                         ledger.apply(record);
                     }
-                    // Responses that depend on these records must wait until they are committed.
+                    // Responses that depend on these records must wait until they are committed. `writes` names the
+                    // part of the state that a record changes, such as one group's offsets.
                     if next > committed {
                         for record in records.iter() {
                             uncommitted.wrote(L::writes(record), next);

@@ -2,6 +2,8 @@
 //!
 //! It calls a coordinator on this broker directly, and sends a request to any other. It retries with a backoff, and at
 //! once when the coordinator moves.
+//!
+//! An *order* is a share group's instruction to initialize or delete the state of some share partitions.
 
 mod remote;
 
@@ -31,7 +33,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The operations of one list that run at once. The other connections stay free for acknowledgements.
 const MAX_CONCURRENT: usize = 32;
-/// A failure is reported for this long, unless an attempt succeeds. A group retries a failed order less often.
+/// A failure is reported for this long, unless an attempt succeeds. The second value is for the operations of a
+/// group's orders, which the group retries less often.
 const FAILURE_LASTS: Duration = Duration::from_secs(16);
 const ORDER_FAILURE_LASTS: Duration = Duration::from_secs(35);
 
@@ -51,7 +54,8 @@ pub struct Persister {
 }
 
 impl Persister {
-    /// The group coordinators that share the `ClusterTopics` of `coordinators` send their orders to the result.
+    /// Creates the persister, and registers it in the `ClusterTopics` of `coordinators`. The group coordinators share
+    /// that view, and find the persister there.
     pub fn new(
         coordinators: ShareCoordinators,
         node: NodeId,
@@ -106,8 +110,7 @@ impl Persister {
         self.ask_here(coordinator.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation, order).await
     }
 
-    /// Carries out a group's order in the background, and reports the result to the group.
-    /// An order asks to initialize or delete the state of some share partitions.
+    /// Carries out a group's order in the background, and reports the result to the group's coordinator, `host`.
     pub(super) fn accept(self: &Arc<Self>, host: Arc<Host<GroupCoordinator>>, order: Arc<StateOrder>) {
         let persister = self.clone();
         self.background.spawn(async move {
@@ -127,7 +130,8 @@ impl Persister {
         });
     }
 
-    /// All operations share one timeout for retries. After it, each gets one attempt.
+    /// Runs operations, `MAX_CONCURRENT` at a time. They share one deadline for retries, after which each gets a single
+    /// attempt.
     async fn call_all(
         &self,
         operations: &[(ShareKey, Operation)],
@@ -147,8 +151,9 @@ impl Persister {
     }
 
     /// Runs an operation at the key's coordinator, and retries until `deadline` or until `is_wanted` returns false.
-    /// `order` identifies the group's order that the operation belongs to. A direct call has none, and is always
-    /// wanted.
+    /// `order` is the group coordinator's log position if the operation belongs to an order. The share coordinator uses
+    /// it to fence an order that arrives after a later one. When the retries end, the error is
+    /// COORDINATOR_NOT_AVAILABLE, and the operation may have been applied.
     async fn call_until(
         &self,
         key: &ShareKey,
@@ -164,6 +169,7 @@ impl Persister {
             return Ok(ShareState::default());
         }
 
+        // The key's text selects its partition of the state topic, whose leader is the coordinator.
         let name = key.to_string();
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         while is_wanted() {
@@ -180,7 +186,7 @@ impl Persister {
                     () = moved() => Err(ErrorCode::NotCoordinator),
                     () = tasks::sleep(TIMEOUT) => Err(ErrorCode::RequestTimedOut),
                 },
-                // The state topic or its partition is not in the metadata yet.
+                // The state topic is not in the metadata yet, or the key's partition has no leader.
                 None => Err(ErrorCode::CoordinatorNotAvailable),
             };
 
@@ -201,7 +207,7 @@ impl Persister {
     /// Tracks the runs of failures that `conditions` reports. A success ends a run.
     fn note_attempt(&self, key: &ShareKey, operation: &Operation, began: Duration, error: Option<ErrorCode>) {
         let (action, lasts) = match operation {
-            // A summary succeeds while writes fail, and its caller gets the error.
+            // A summary can succeed while writes fail, so it is not tracked. Its caller gets any error.
             Operation::Summary => return,
             Operation::Initialize { .. } => ("the partition is not assigned: initializing", ORDER_FAILURE_LASTS),
             Operation::Delete => ("deleting", ORDER_FAILURE_LASTS),
@@ -218,6 +224,7 @@ impl Persister {
             None | Some(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => drop(all.remove(key)),
             Some(code) if all.len() < MAX_PER_NAME || all.contains_key(key) => {
                 let cause = format!("{action} its state fails with {code}");
+                // The failure extends the earlier run, unless that was over when this attempt began.
                 let failing = Failing::after(all.get(key), began, self.coordinators.clock.monotonic(), lasts, cause);
                 all.insert(key.clone(), failing);
             }

@@ -10,8 +10,9 @@ use wire::{
     write_share_group_state_request as write,
 };
 
-/// Returns the stored state for a read or a summary, and an empty one for the other operations. `order` is the group
-/// coordinator's log position, by which the share coordinator fences a delayed initialization or deletion.
+/// Sends the operation to `leader`, the broker that runs the key's share coordinator. Returns the stored state for a
+/// read or a summary, and an empty one for the other operations. `order` is the group coordinator's log position, by
+/// which the share coordinator fences a delayed initialization or deletion.
 pub(super) async fn ask(
     brokers: &BrokerClient,
     leader: NodeId,
@@ -40,6 +41,7 @@ pub(super) async fn ask(
         Operation::Initialize { state_epoch, start_offset } => {
             let mut partition =
                 initialize::Partition { state_epoch: *state_epoch, start_offset: *start_offset, ..Default::default() };
+            // Kafka's request has no field for the log position, so it goes into a tagged field of Vltava's.
             partition.set_share_order(order.map(OrderId::to_field));
             send!(initialize::InitializeShareGroupStateRequest, partition);
         }
@@ -47,12 +49,14 @@ pub(super) async fn ask(
             let partition = read::Partition { leader_epoch: *leader_epoch, ..Default::default() };
             let stored = send!(read::ReadShareGroupStateRequest, partition);
             state.state_epoch = stored.state_epoch;
+            // The response has no leader epoch, because a successful read makes the request's epoch the stored one.
             state.leader_epoch = *leader_epoch;
             state.start_offset = stored.start_offset;
-            // Vltava's tagged fields add the log's epoch, to detect a truncation, and the count of records that were
-            // deleted before the group finished them.
+            // Vltava's tagged fields add the leader epoch in the partition's log to which the state refers, which
+            // reveals a truncation, and the count of records that were deleted before the group finished them.
             state.log_epoch = stored.share_log_epoch().and_then(LogEpoch::from_field);
             state.deleted = stored.share_deleted_records().map(DeletedRecords::from_field);
+            // The decoding fails if a batch has an unknown delivery state.
             state.batches = decode_batches!(stored.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
         Operation::Write(change) => {

@@ -2,7 +2,8 @@
 //!
 //! Rebalances count in *rounds*: those within two seconds are one round, and a member that joins starts none. So
 //! neither the start of an application nor its stop is a repetition. Three rounds mark the group until it has been calm
-//! for a while. Each entry carries the count, because one round of a large group can displace all earlier entries.
+//! for a while. Each `Entry`, one rebalance in a group's limited history, carries the count, because one round of a
+//! large group can displace all earlier entries.
 
 use std::time::Duration;
 
@@ -125,7 +126,7 @@ fn has_exceeded_poll_interval(entries: &[&Entry], index: usize) -> bool {
     let Some(interval) = poll_interval(left) else { return false };
 
     let is_its_join = |entry: &&&Entry| entry.reason == RebalanceReason::Joined && entry.member_id == left.member_id;
-    // A join during a rebalance has no entry.
+    // A join during a rebalance has no entry, so a member without one counts as having stayed.
     let joined = entries[index..].iter().find(is_its_join);
     let has_stayed = joined.is_none_or(|joined| left.at.saturating_sub(joined.at) >= interval);
 
@@ -144,9 +145,10 @@ fn poll_interval(entry: &Entry) -> Option<Duration> {
     (ms > 0).then(|| Duration::from_millis(ms))
 }
 
-/// The name of a cause for programs, and a clause with its remedy.
+/// The name of a cause for programs, and a clause with its remedy. `entry` is the latest rebalance with that cause.
 fn explain(cause: Cause, entry: &Entry) -> (&'static str, String) {
     let client = match &entry.client {
+        // Kafka writes a client's host with a leading slash.
         Some(client) => format!("client '{}' at {}", client.id, client.host.trim_start_matches('/')),
         None => "a member".to_owned(),
     };
@@ -171,6 +173,8 @@ fn explain(cause: Cause, entry: &Entry) -> (&'static str, String) {
                  and its rebalance listener, or raise the interval"
             ),
         ),
+        // Without a known interval, `has_exceeded_poll_interval` may have missed a slow poll, so the text mentions that
+        // too.
         Cause::Restarts => (
             "restarts",
             format!(

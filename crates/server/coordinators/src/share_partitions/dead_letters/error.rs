@@ -1,4 +1,6 @@
 //! Why dead letters cannot be written, and the condition for each cause.
+//!
+//! A *letter* is the record in the dead letter topic for a record that has failed. It may have a *copy* of that record.
 
 use batch::BatchError;
 use conditions::Condition;
@@ -78,8 +80,9 @@ impl DeadLetterError {
         }
     }
 
-    /// `other` is a topic name to suggest.
-    /// A condition is a problem that `vltava cluster health` shows. `with` fills a placeholder in its remedy.
+    /// The problem that `vltava cluster health` shows for this error. Each constant is a kind of problem with its own
+    /// remedy. `because` sets this error's text as the cause, and `with` fills a placeholder in the remedy.
+    /// `other` is the name of another dead letter topic to suggest there.
     pub(super) fn condition(&self, other: &str) -> Condition {
         // `setting` is the topic config that would make the topic accept the letters.
         let rejected = |setting: &str| DEAD_LETTERS_REJECTED.because(self).with("setting", setting);
@@ -88,6 +91,7 @@ impl DeadLetterError {
                 DEAD_LETTER_TOPIC_UNUSABLE.because(self).with("other", other)
             }
             Self::NoTopic => DEAD_LETTER_TOPIC_MISSING.because(self),
+            // The operator must create the topic only if the error is not retriable. Otherwise the last arm applies.
             Self::Create(_) if self.is_lasting() => DEAD_LETTER_TOPIC_MISSING.because(self),
             Self::NotEnabled => rejected("errors.deadletterqueue.group.enable=true"),
             Self::TooLarge(_) => rejected(&format!("max.message.bytes={ENOUGH_BYTES}")),

@@ -1,4 +1,6 @@
 //! Encodes a batch of dead letters, in a form that their topic accepts.
+//!
+//! A *letter* is the record in a dead letter topic that reports one record which a share group has failed to process.
 
 use batch::{BatchBuilder, Codec, Compression, Record, RecordPart};
 use bytes::Bytes;
@@ -37,8 +39,9 @@ pub(super) struct Form {
 pub(super) struct Letters {
     /// `None` if all of them would loop.
     pub(super) batch: Option<Bytes>,
-    /// The records that are done when the batch is stored, and the letters in it.
+    /// The records that are done when the batch is stored, including those whose letter would loop.
     pub(super) handled: usize,
+    /// The letters in the batch.
     pub(super) written: usize,
     /// The letters that lack their copy because the record was deleted.
     pub(super) missing: i64,
@@ -100,14 +103,19 @@ fn is_loop(path: &str, target: &str) -> bool {
 }
 
 impl LedPartition {
-    /// Builds one batch with as many of the letters that are due as fit.
+    /// Builds one batch with as many of the letters in `due` as fit, in their order. Each names a failed record of this
+    /// partition by its offset. `target` is the partition of the dead letter topic, and `self.key` names the share
+    /// partition: the group, topic id and partition.
     pub(super) fn build(&self, due: &[DeadLetter], form: &Form, target: &Target) -> Result<Letters, DeadLetterError> {
         let timestamp = if form.has_timestamps { self.shares.parts.clock.now_ms() } else { NO_TIMESTAMP };
         let topic = self.partition.topic_name();
         let number = self.key.partition.to_string();
         let topic_id = self.key.topic_id.to_string();
+        // These are the log's leader epochs with their start offsets. The call fails if this broker has ceased to lead.
         let epochs = truncation::epochs_of(&self.partition).map_err(DeadLetterError::Epochs)?;
 
+        // This reads the failed records from the log. One is `Deleted` if retention or compaction has removed it, and
+        // `Unreadable` if its batch cannot be decoded within the broker's limits.
         let mut originals = Originals::of(&self.partition);
         let mut builder = BatchBuilder::new(0);
         let mut handled = 0;
@@ -115,7 +123,8 @@ impl LedPartition {
 
         for letter in due.iter().take(form.max_letters) {
             let original = match form.reads().then(|| originals.find(letter.offset)).transpose() {
-                // The record is read only to detect a loop, which the next letter shows as well.
+                // Without copies, the record is read only to detect a loop. If the read fails, the letter is written
+                // anyway, because a loop would be detected on its next pass.
                 Err(_) if !form.copies => None,
                 // The letters so far are written, and the error comes up again at the start of the next batch.
                 Err(_) if handled > 0 => break,
@@ -173,6 +182,7 @@ impl LedPartition {
             if target.is_compacted {
                 // Compaction must keep the letter, so it has a key of its own and is no tombstone.
                 unique_key = format!("{}:{offset}:{epoch}", self.key);
+                // This header names the parts of the letter that are placeholders instead of copies.
                 headers.push(("vltava.dlq.placeholder", if value.is_some() { "key" } else { "key,value" }));
                 // The record's own key moves into a header.
                 copied_key = key.replace(unique_key.as_bytes());
@@ -183,7 +193,8 @@ impl LedPartition {
             let headers = headers.chain(copied_key.map(|key| (KEY_HEADER.as_bytes(), Some(key))));
             let headers = headers.chain(schema_headers);
             let size = builder.size() + builder.size_of_record(timestamp, key, value, headers.clone());
-            // The first letter is always taken, so that a letter that is too large shows as such.
+            // The first letter is always taken. If the topic rejects it as too large, the next attempt omits its copy
+            // (`Form::simplify`).
             if size > target.max_bytes.min(MAX_BATCH_BYTES) && !builder.is_empty() {
                 break;
             }

@@ -1,8 +1,9 @@
-//! Writes dead letters (KIP-1191). A record is archived only after the dead letter topic has acknowledged its letter
-//! with `acks=all`.
+//! Writes dead letters (KIP-1191). A share group's failed record is archived, which ends its deliveries for good, only
+//! after the dead letter topic has acknowledged its letter with `acks=all`.
 //!
-//! A letter that the topic rejects is written in a simpler form. If no form helps, the record stays in flight, a
-//! condition names the cause, and the partition's window moves on without it.
+//! A *letter* is the record in that topic which reports one failed record. A letter that the topic rejects is written
+//! in a simpler form. If no form helps, the record stays in flight, a health condition names the cause, and the
+//! partition's window, the limit on its in-flight records, moves on without it.
 
 mod error;
 mod letters;
@@ -23,7 +24,7 @@ use super::LedPartition;
 use error::DeadLetterError;
 use letters::{Form, Letters};
 
-/// The letters of one batch.
+/// The most letters in one batch.
 const MAX_LETTERS: usize = 1_000;
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
@@ -40,20 +41,24 @@ impl LedPartition {
         let conditions = &self.shares.parts.client.conditions;
         let mut retry = conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
         // This holds a health condition during each first attempt, so that a write that never returns is reported too.
+        // After a failure, `retry` holds the condition.
         let hanging = conditions.raiser();
         let mut topic = Str::EMPTY;
 
         loop {
             let config = self.state.lock().config.clone();
-            // Records that failed before the setting was removed still go to that topic.
+            // Records that failed before the setting was removed still go to that topic. If this task has never seen
+            // one, the name stays empty, and the write fails with an error that says so.
             if !config.dead_letter_topic.is_empty() {
                 topic = config.dead_letter_topic;
             }
 
+            // `machine` is the share partition's state machine, which is `None` while it is not loaded.
             let due: Option<Vec<_>> =
                 self.state.lock().machine.as_ref().map(|machine| machine.dead_letters().take(MAX_LETTERS).collect());
             let Some(due) = due.filter(|due| !due.is_empty()) else {
-                // No letter is left, so the window of in-flight records waits for new ones again.
+                // No letter is left, which ends the stall that `note_failure` may have begun. From here on, due letters
+                // count toward the limit on in-flight records again.
                 self.change(|machine, _| machine.set_letters_stalled(false));
                 retry.succeeded();
                 self.archiver.notified().await;
@@ -65,6 +70,8 @@ impl LedPartition {
                     .raise(self.about(DEAD_LETTERS_FAILING.because("the write does not end")).with("target", &topic));
             }
             match Box::pin(self.write_batch(&topic, config.copies_records, &due)).await {
+                // The batch covers the first `letters.handled` of the due records, and `letters.written` of those have
+                // a letter in it.
                 Ok(letters) => {
                     self.shares.metrics.count_dead_letters(&self.key.group, Some(letters.written));
                     // The records that were handled without a letter would have looped between dead letter topics.
@@ -76,13 +83,15 @@ impl LedPartition {
                     hanging.clear();
                 }
                 Err(error) => {
+                    // `other_topic` is a usable name that the condition's remedy can suggest instead. `about` makes
+                    // this share partition the subject.
                     let condition = self.about(error.condition(&self.other_topic(&topic))).with("target", &topic);
-                    // `lasting` announces the condition at once, and `passing` only if the failures continue. Both
+                    // `lasting` reports the condition at once, and `passing` only if the failures continue. Both
                     // return the backoff.
                     let delay = if error.is_lasting() { retry.lasting(condition) } else { retry.passing(condition) };
                     hanging.clear();
-                    // A download from the object store is progress, so it is polled quickly and does not count as a
-                    // failure.
+                    // The records to copy may be in tiered storage, and their download is progress. It is polled
+                    // quickly, and neither counts as a failed write nor lets the window move on.
                     let is_download = matches!(error, DeadLetterError::Downloading);
                     if !is_download {
                         self.note_failure();
@@ -93,7 +102,8 @@ impl LedPartition {
         }
     }
 
-    /// One write stores the archived records and the count of those that were deleted before they could be copied.
+    /// Archives the records of these letters. `missing` counts those that were deleted before they could be copied, and
+    /// the same state write stores both.
     fn archive(&self, letters: &[DeadLetter], missing: i64) {
         let state = &mut *self.state.lock();
         if missing > 0 {
@@ -102,11 +112,12 @@ impl LedPartition {
         self.change_locked(state, |machine, _| machine.archive(letters));
     }
 
-    /// Counts a failed write, and lets the window of in-flight records move on without the letters.
+    /// Counts a failed write. The due letters then stop counting toward the limit on in-flight records.
     fn note_failure(&self) {
         self.shares.metrics.count_dead_letters(&self.key.group, None);
         self.change(|machine, _| machine.set_letters_stalled(true));
-        // The driver reads the stored state again. This ends the retries if the group was deleted.
+        // `writer` wakes the task that loads and stores the share partition's state, and it reads that state again.
+        // This ends the retries if the group was deleted.
         self.state.lock().reads_requested += 1;
         self.writer.notify_one();
     }
@@ -123,8 +134,8 @@ impl LedPartition {
         }
     }
 
-    /// Writes the first of these letters.
-    /// It creates the topic if necessary, and simplifies the batch until the topic accepts it.
+    /// Writes as many of these letters as fit into one batch. It creates the topic if necessary, and simplifies the
+    /// batch until the topic accepts it. With `copies`, each letter holds the key and the value of its record.
     async fn write_batch(&self, topic: &Str, copies: bool, due: &[DeadLetter]) -> Result<Letters, DeadLetterError> {
         let parts = &self.shares.parts;
         if parts.target(topic, self.key.partition)?.is_none() {
@@ -139,7 +150,9 @@ impl LedPartition {
             created.map_err(DeadLetterError::Create)?;
         }
         let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
+        // The semaphore limits the batches of letters that the broker has in memory at once.
         let _permit = self.shares.dead_letter_writes.acquire().await;
+        // If the source is a dead letter topic itself, its records can be letters, and must be checked for loops.
         let mut form = Form::new(copies, parts.takes_dead_letters(self.partition.topic_name()), due.len());
         loop {
             let build = || self.build(due, &form, &target);
@@ -149,7 +162,8 @@ impl LedPartition {
             let result = match &letters.batch {
                 // Every letter would loop, so there is nothing to write. The offset is not used.
                 None => Ok(0),
-                // Another broker would close the connection after a very large request.
+                // The size is checked here, because another broker would close the connection after a very large
+                // request.
                 Some(batch) if batch.len() > target.max_bytes => Err(ErrorCode::MessageTooLarge),
                 Some(batch) => parts.client.produce(target.topic_id, target.partition, batch.clone()).await,
             };

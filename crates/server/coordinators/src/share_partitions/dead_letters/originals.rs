@@ -1,4 +1,4 @@
-//! Reads the records that have failed, by ascending offsets.
+//! Reads the records that a share group has failed to process, by ascending offsets, for their dead letters.
 
 use std::iter::Peekable;
 
@@ -52,7 +52,8 @@ impl<'p> Originals<'p> {
         })
     }
 
-    /// Reads the batch with this offset, or a later one. Returns false if there is none.
+    /// Loads the batch with this offset into `records`, or the next one if compaction has removed that. Returns false
+    /// if the offset is outside the log or no batch is left there.
     fn read(&mut self, offset: Offset) -> Result<bool, DeadLetterError> {
         let partition = self.partition;
         let failed = |code| DeadLetterError::Read(offset, code);
@@ -60,7 +61,7 @@ impl<'p> Originals<'p> {
             return Ok(false);
         }
 
-        // A limit of one byte, with "at least one batch", reads exactly one batch.
+        // A limit of one byte, with `true` for at least one batch, reads exactly one batch.
         let read = scan::read(partition, offset, 1, true, Isolation::Uncommitted).map_err(failed)?;
         if offset >= read.high_watermark {
             // A new leader's high watermark can lag.
@@ -71,7 +72,8 @@ impl<'p> Originals<'p> {
             return Err(DeadLetterError::Downloading);
         }
         let Some(data) = read.data else {
-            // The record counts as deleted only if a verified read finds no batch either.
+            // An empty read could also hide corruption. So the record counts as deleted only if `check_empty`, which
+            // reads with verification, finds no batch either.
             return scan::check_empty(partition, offset..offset + 1).map(|()| false).map_err(failed);
         };
 
@@ -81,6 +83,7 @@ impl<'p> Originals<'p> {
         let batch = BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch));
         self.end = batch.map_err(|_| failed(ErrorCode::CorruptMessage))?.header().next_offset();
         let records = Records::with_limit(&bytes, DecompressionLimit::for_stored(bytes.len()));
+        // The CRC is valid, so a failure here is no corruption. `find` reports such records as `Unreadable`.
         self.records = records.ok().map(|records| records.limit_headers(MAX_HEADERS).peekable());
         Ok(true)
     }

@@ -1,4 +1,6 @@
-//! The dead letter topic: which names are valid, and where a partition's letters go.
+//! The dead letter topic (KIP-1191): which names are valid, and where a partition's letters go.
+//!
+//! A *letter* is the record in that topic which reports a record that a share group has failed to process.
 
 use config::{SchemaOptions, Settings, TopicOptions};
 use controller_client::live_config::{LiveConfig, is_enabled, set_for};
@@ -17,7 +19,7 @@ pub(super) struct Target {
     pub(super) partition: i32,
     pub(super) max_bytes: usize,
     pub(super) is_compacted: bool,
-    /// A key that turns on its schema validation. If it has both, this is the one for values.
+    /// A config key that turns on its schema validation. If both keys and values are validated, it is that for values.
     pub(super) validation_key: Option<&'static str>,
 }
 
@@ -51,7 +53,8 @@ pub fn check_dead_letter_topic(name: &str, image: &ClusterImage, settings: &Sett
 }
 
 impl ShareParts {
-    /// Where the letters of a partition with this number go. `None` if the topic must be created first.
+    /// Where the letters about the partition with the number `source` go. `name` is the value of
+    /// `errors.deadletterqueue.topic.name`. `None` if the topic is missing, and the caller may create it.
     pub(super) fn target(&self, name: &Str, source: i32) -> Result<Option<Target>, DeadLetterError> {
         if name.is_empty() {
             return Err(DeadLetterError::Unset);
@@ -59,6 +62,7 @@ impl ShareParts {
 
         let image = self.cluster.image();
         check_dead_letter_topic(name, &image, &self.settings)?;
+        // `layers` looks up a key in this broker's dynamic configs, the cluster's defaults and the static settings.
         let live = LiveConfig::of(&image, self.settings.node_id());
         let layers = live.layers(&self.settings);
         let Some(topic) = image.topic(name) else {
@@ -70,10 +74,12 @@ impl ShareParts {
             return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
         };
 
-        // A mirror's copy takes no writes.
+        // A topic that a mirror copies from another cluster is read-only.
         if image.read_only_topic(name).is_some() {
             return Err(DeadLetterError::ReadOnly);
         }
+        // `set_for` returns the topic's own configs, and the broker's values fill in the rest. A topic accepts letters
+        // only with `errors.deadletterqueue.group.enable`.
         let options = TopicOptions::resolve(&set_for(&image, &ConfigResource::topic(name)), |key| layers.value(key));
         if !options.errors_deadletterqueue_group_enable {
             return Err(DeadLetterError::NotEnabled);
@@ -95,8 +101,7 @@ impl ShareParts {
 }
 
 impl LedPartition {
-    /// A name for a dead letter topic in place of this one.
-    /// It is suggested in a condition's remedy, so it must be a name that would work.
+    /// A usable name for a dead letter topic, which a condition's remedy suggests in place of this one.
     pub(super) fn other_topic(&self, unusable: &str) -> String {
         const SUFFIX: &str = ".failed";
         let image = self.shares.parts.cluster.image();

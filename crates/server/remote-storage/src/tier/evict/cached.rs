@@ -56,15 +56,19 @@ impl Cached {
     }
 
     /// Measures one replica. The caller sets `can_be_evicted`.
-    /// Nothing counts behind a segment whose objects are lost.
+    /// Nothing counts if the last check has not found its oldest local segment in the object store, because eviction
+    /// removes the oldest segments first and cannot pass that one.
     pub(super) fn of_replica(remote: &Remote, partition: &Partition) -> Cached {
+        // `Tiered` is the replica's state for tiered storage.
         if Tiered::of(partition).state().blocks_eviction.load(Ordering::Relaxed) {
             return Cached::default();
         }
         let log = partition.log();
-        // `closed_from` returns the number and the bytes of the closed segments from an offset on.
+        // `closed_from` returns the number and the bytes of the closed segments, which are all but the active one, from
+        // an offset on. `local_start` is the first offset on this replica's disk.
         let closed_bytes = log.closed_from(partition.local_start()).1;
-        // While the remote segments are unknown, all closed segments count as not uploaded.
+        // `tiered_end` is the first offset that awaits its upload. It is `None` while the remote segments are unknown,
+        // and all closed segments then count as not uploaded.
         let uploading_bytes = remote.tiered_end(partition).map_or(closed_bytes, |end| log.closed_from(end).1);
         let bytes = closed_bytes.saturating_sub(uploading_bytes);
         // `closed_end` is the base offset of the active segment.

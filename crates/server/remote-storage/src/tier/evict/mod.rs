@@ -71,7 +71,10 @@ pub(super) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// Does what one directory needs now. Returns the time until its next pass.
+/// Does what the log directory with this index needs now. Returns the time until its next pass.
+///
+/// An *eviction* removes local segments until enough space is free. It takes one or more *rounds*, of which each pass
+/// runs at most one.
 async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Result<Duration, RemoteError> {
     let continued = progress.unfinished.take();
     // A failed directory is skipped. So is every directory while the cluster rehearses a restore and only reads the
@@ -80,16 +83,19 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
         remote.logs.directories.at(index).filter(|directory| directory.failure().is_none() && !remote.is_read_only());
     let Some(directory) = directory else { return Ok(INTERVAL) };
     let measured = directory.clone();
+    // The directory is also skipped if its free space cannot be read.
     let Some(space) = remote.blocking(move || Ok(measured.free_space().ok())).await? else { return Ok(INTERVAL) };
 
     // An eviction starts below `start` bytes of free space, and continues until `goal` bytes are free.
     let thresholds = Thresholds::of(&remote.logs.settings, space.total);
     let is_short = space.available < thresholds.start;
-    // Even if the store lacked all that is on the disk, there would be time to upload it.
+    // The free space above the goal exceeds the used space. So even if the store lacked all that is on the disk, there
+    // would be time to upload it.
     let is_ample = space.available >= thresholds.goal + space.total.saturating_sub(space.available);
-    // The replicas are visited again once the free space has moved by a hundredth of the threshold.
+    // A visit of all replicas is skipped until the free space has moved by a hundredth of the threshold.
     let is_unchanged = space.available.abs_diff(progress.visited_at_bytes) < thresholds.start / 100;
     let is_calm = !is_short && continued.is_none() && (is_ample || is_unchanged);
+    // While the store fails, the pass always continues, because a follower's disk may be full although this one is not.
     if is_calm && remote.is_usable() {
         return Ok(INTERVAL);
     }
@@ -97,7 +103,8 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
 
     let mut replicas = remote.logs.partitions.all();
     replicas.retain(|replica| replica.directory() == index && replica.log().is_tiered());
-    // Delete expired records without the store, if `vltava.auto.repair.enable` allows it.
+    // Retention normally needs the store. `overdue::expire` deletes expired records without it, if
+    // `vltava.auto.repair.enable` allows that.
     if (is_short || !remote.is_usable()) && remote.logs.may_repair() {
         // A follower with a full disk leaves the ISR, and frees space only when its leader moves the log start.
         let lacks_follower = |replica: &Partition| {
@@ -107,7 +114,7 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
                 .is_some_and(|registration| registration.isr.len() < registration.replicas.len())
         };
         let pressed = replicas.iter().filter(|replica| is_short || lacks_follower(replica));
-        // This comes first, because the store may not respond.
+        // This comes before the uploads and the round, because they may wait for a store that does not respond.
         overdue::expire(remote, directory, pressed.cloned().collect()).await?;
     }
 
@@ -116,6 +123,8 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
         return Ok(INTERVAL);
     }
 
+    // Roll and upload the segments whose space the disk will need. While the store fails, only retention can free
+    // space, so segments are rolled for that.
     if remote.is_usable() {
         uploads::start(remote, replicas.clone(), space, thresholds).await?;
     } else if is_short {
@@ -126,6 +135,8 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     let Some(mut eviction) = continued.or_else(|| is_short.then(Eviction::default)) else { return Ok(INTERVAL) };
 
     let shortage = thresholds.goal.saturating_sub(space.available);
+    // With fewer than `urgent` free bytes, speed matters more than the segments' age. Each segment costs one check in
+    // the store, so the largest go first.
     let order = if space.available < thresholds.urgent { Order::LargestFirst } else { Order::OldestFirst };
     replicas.retain(|replica| !eviction.failed.contains(&replica.key()));
     let round = round::run(remote, replicas, shortage, order).await?;
@@ -141,6 +152,7 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     }
 
     report(remote, directory, eviction.removed_bytes);
+    // After an error of the store, the eviction ends. The next pass starts another if the disk is still short.
     round.store_error.map_or(Ok(if eviction.removed_bytes > 0 { BUSY_INTERVAL } else { INTERVAL }), Err)
 }
 
@@ -148,9 +160,9 @@ fn is_enabled(remote: &Remote) -> bool {
     remote.logs.is_on(key!("vltava.disk.eviction.enable"))
 }
 
-/// Whether eviction may remove this replica's segments. A topic that has stopped copying is about to do without the
-/// store. A compacted topic that keeps its whole log on the disk, and a replica that a mirror's failback is about to
-/// truncate (`rewind`), would download the segments again.
+/// Whether eviction may remove this replica's segments. It may not if the topic has stopped copying, because that
+/// topic is about to do without the store. A compacted topic that keeps its whole log on the disk, and a replica that a
+/// mirror's failback is about to truncate (`rewind`), would download the segments again.
 fn is_evictable(partition: &Partition) -> bool {
     let is_copying = || Tiered::of(partition).state().rules.lock().tiering == Tiering::Copying;
     partition.log().is_tiered() && is_copying() && !download::needs_whole_log(partition) && !rewind::is_due(partition)

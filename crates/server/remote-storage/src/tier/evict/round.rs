@@ -17,7 +17,8 @@ use super::is_evictable;
 use crate::remote::{CHECK_PERMITS, Remote, RemoteError};
 use crate::tier::local::{self, Reason, Removable};
 
-/// As many small segments as are checked at once. A round then takes about one request to the store.
+/// The maximum number of segments in one round. This many small ones are checked at once, so a round takes about one
+/// round trip.
 const MAX_SEGMENTS: usize = CHECK_PERMITS as usize;
 
 /// Which replicas evict first.
@@ -76,13 +77,15 @@ pub(super) async fn run(
     Ok(round)
 }
 
-/// Chooses segments in this order until they make up `shortage` bytes. Returns the replicas that have a chosen segment.
+/// Chooses at most `MAX_SEGMENTS` segments in this order, until they make up `shortage`, the bytes that the disk must
+/// free. Returns the replicas that have a chosen segment.
 fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: Order) -> Vec<Candidate> {
     let now_ms = remote.logs.clock.now_ms();
     let mut candidates: Vec<Candidate> =
         replicas.into_iter().filter_map(|replica| Candidate::of(remote, replica)).collect();
-    // The rank, the index of the candidate, and the end and the size of its next segment.
+    // An entry of the queue has the rank, the index of the candidate, and the end and the size of its next segment.
     let entry = |index: usize, candidate: &Candidate| {
+        // A replica without a further segment, or whose log cannot be read, leaves the queue.
         let segment = candidate.next_segment().ok()??;
         let rank = match order {
             Order::OldestFirst => age_key(&segment, now_ms),
@@ -99,6 +102,7 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
         let Some((_, index, end, size)) = queue.pop_first().filter(|_| chosen_bytes < shortage) else { break };
         let candidate = &mut candidates[index];
         candidate.chosen.push((end, size));
+        // `next_segment` continues from this offset.
         candidate.removable.offsets.end = end;
         chosen_bytes += size;
         // The replica competes again with its next segment.
@@ -123,6 +127,8 @@ impl Candidate {
         let truncations = log.truncation_count();
         let start = partition.local_start();
         let chain = remote.chain(&partition).ok()?;
+        // `covered_from` returns the first offset at or after its argument that the store lacks. A replica is not
+        // evictable if its topic has stopped copying, or if it would download the segments again.
         if chain.covered_from(start) <= start || !is_evictable(&partition) {
             return None;
         }
@@ -154,6 +160,7 @@ impl Candidate {
     /// Deletes the chosen segments before the first that the store lacks. Returns their size.
     /// The second value is the error that has stopped it, if any.
     async fn evict(&self, remote: &Arc<Remote>) -> (u64, Result<(), RemoteError>) {
+        // `check` returns the offset up to which the store has the segments' objects, and the error at that offset.
         let (stored_end, checked) = local::check(remote, &self.partition, &self.removable).await;
         let mut removed_bytes = 0;
         for &(end, size) in self.chosen.iter().take_while(|(end, _)| *end <= stored_end) {
@@ -165,7 +172,8 @@ impl Candidate {
         (removed_bytes, checked)
     }
 
-    /// One call deletes only a few segments, and there can be many empty ones.
+    /// Deletes the local segments before `end`. It loops, because one call of `local::delete` deletes only a few
+    /// segments, and there can be many empty ones.
     async fn delete_before(&self, remote: &Arc<Remote>, end: Offset) -> Result<(), RemoteError> {
         while self.partition.local_start() < end {
             let removable = Removable { offsets: self.removable.offsets.start..end, ..self.removable.clone() };

@@ -22,7 +22,7 @@ use super::Cached;
 use super::thresholds::Thresholds;
 use crate::remote::{Remote, RemoteError};
 
-/// On a large disk, a smaller active segment is not rolled, because that would flood the catalog.
+/// On a large disk, a smaller active segment is not rolled, because that would flood the list of remote segments.
 const MIN_ROLLED_BYTES: u64 = 16 << 20;
 /// A follower repeats its request after this time, because the leader may have changed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,9 +38,10 @@ pub(super) async fn start(
 ) -> Result<(), RemoteError> {
     let shared_remote = remote.clone();
     let mut waiting = remote.blocking(move || Ok(roll_largest(&shared_remote, replicas, space, thresholds))).await?;
-    // Requests that have no effect, as on a leader of an earlier version, must not take the place of all others.
+    // The replicas that have sent no request come first, and then those whose last request is the oldest. Requests
+    // without effect, as on a leader of an earlier version, then cannot take the place of all others.
+    // `shared_sort_by_key` does what `sort_by_key` does, with less generated code.
     waiting.shared_sort_by_key(|replica| Tiered::of(replica).state().upload_request.lock().map(|(_, at)| at));
-    // So the replicas whose last request is the oldest come first, after those that have sent none.
 
     let mut requests = 0;
     for partition in waiting {
@@ -64,25 +65,30 @@ fn roll_largest(
 ) -> Vec<Arc<Partition>> {
     let mut replicas: Vec<_> =
         replicas.into_iter().map(|replica| (Cached::of_replica(remote, &replica), replica)).collect();
-    // `cached.bytes` is evictable now. `thresholds.goal` is the free space at which an eviction ends.
+    // Of a replica's `cached` bytes, `bytes` are evictable now, `uploading_bytes` are in closed segments that the store
+    // lacks, and `active_bytes` are in the active segment. `thresholds.goal` is the free space at which an eviction
+    // ends.
     let spare = space.available + replicas.iter().map(|(cached, _)| cached.bytes).sum::<u64>();
     if spare >= thresholds.goal {
-        // A topic with a copy lag keeps it until the space is needed.
-        // Only a topic without a lag is due to upload a segment that has no age and no newer bytes after it.
+        // A topic with a copy lag, which delays its uploads, keeps that lag until the space is needed. `is_due` takes a
+        // segment's age and the bytes after it, so with zeros it is true only for a topic without a lag.
         replicas.retain(|(_, replica)| Tiered::of(replica).state().rules.lock().remote.is_due(0, 0));
     }
 
     let all = replicas.iter().map(|(cached, _)| *cached).fold(Cached::default(), Cached::plus);
-    // An upload counts twice: the store lacks less, and more is evictable.
+    // The bytes that the store lacks, plus the goal, should fit into `spare`. `needed` is the bytes to upload for that.
+    // It is half the shortfall, because each uploaded byte both leaves the first sum and adds to `spare`.
     let needed = (all.uploading_bytes + all.active_bytes + thresholds.goal).saturating_sub(spare) / 2;
     if needed == 0 {
         return Vec::new();
     }
 
-    // An open transaction or an absent leader can hold up an upload, so the last resort does not count on any.
+    // A pass, one check of the directory, is urgent if the disk is nearly out of free and evictable space. An open
+    // transaction or an absent leader can delay an upload, so an urgent pass counts on no pending one.
     let is_urgent = spare < thresholds.urgent;
     // `missing` is what rolls must add to the uploads.
     let mut missing = if is_urgent { needed } else { needed.saturating_sub(all.uploading_bytes) };
+    // Smaller active segments are not rolled, and replicas with fewer bytes in closed segments get no early upload.
     let min_active_bytes = min_rolled_bytes(space.total, all.active_bytes, replicas.len());
     let min_uploading_bytes = min_rolled_bytes(space.total, all.active_bytes + all.uploading_bytes, replicas.len());
 
@@ -174,7 +180,7 @@ fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offse
 }
 
 /// Handles a follower's request on the leader: closes the segment with the records before this offset, and starts its
-/// upload. It waits for the disk.
+/// upload. It blocks on disk I/O.
 pub fn upload_before(partition: &Partition, offset: Offset) -> Result<(), StorageError> {
     let log = partition.log();
     // A follower that is ahead has diverged, and will truncate its log.

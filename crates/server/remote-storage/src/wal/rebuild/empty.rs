@@ -37,18 +37,20 @@ impl Wal {
         loop {
             let offset = self.logs.cluster.published_offset();
             let is_settled = self.update_lists(&mut listed).await;
+            // While the store works, the normal rebuild shows that the bucket has nothing.
             if self.store.failure().is_some() {
                 self.lead_empty_replicas(&listed).await;
             }
             tasks::sleep(INTERVAL).await;
             if is_settled {
+                // This waits for the next change of the metadata.
                 self.logs.cluster.reached(offset + 1).await;
             }
         }
     }
 
-    /// Rewrites the file of each log directory whose empty replicas have changed.
-    /// Returns true if only a change of the metadata can change the lists.
+    /// Rewrites the file of each log directory whose empty replicas have changed, and updates `listed` to match.
+    /// Returns true if only a change of the metadata can change the lists, so that the caller need not poll.
     async fn update_lists(&self, listed: &mut Listed) -> bool {
         let mut empty = vec![BTreeSet::new(); listed.len()];
         let mut is_settled = true;
@@ -59,8 +61,8 @@ impl Wal {
             // An append can end the emptiness at any time.
             is_settled = false;
             let index = partition.directory();
-            // A replica is confirmed once it has been in the ISR of a live leader in this process. One that is listed
-            // stays so while it is empty.
+            // A replica is confirmed once it has been in the ISR of a live leader since this process started, which
+            // shows that it is empty and not lost. One that is already listed stays listed while it is empty.
             if listed.get(index).is_some_and(|keys| partition.is_confirmed() || keys.contains(&partition.key())) {
                 empty[index].insert(partition.key());
             }
@@ -76,7 +78,7 @@ impl Wal {
             };
             match self.blocking(write).await {
                 Ok(()) => listed[index] = keys,
-                // The log directory reports its own failures.
+                // The next round tries again. The log directory reports its own failures.
                 Err(_) => is_settled = false,
             }
         }
@@ -89,6 +91,8 @@ impl Wal {
         for elected in pending {
             let partition = &elected.partition;
             let key = partition.key();
+            // A diskless replica outside mode `always` must wait, because its records can be in the bucket alone.
+            // `announced` returns the published metadata offset and its image.
             let is_direct = Tiered::of(partition).state().rules.lock().remote.direct == DirectMode::Always;
             if !listed.get(partition.directory()).is_some_and(|keys| keys.contains(&key))
                 || (is_diskless(&self.logs.cluster.announced().1, key) && !is_direct)
@@ -96,7 +100,8 @@ impl Wal {
                 continue;
             }
 
-            // Only an up-to-date catalog of the remote segments can show that there are none.
+            // Only an up-to-date catalog of the remote segments can show that there are none. Without it, the later
+            // replicas wait for the next attempt too.
             if !matches!(tasks::timeout(INTERVAL, Box::pin(self.remote.catch_up(key))).await, Some(Ok(()))) {
                 return;
             }

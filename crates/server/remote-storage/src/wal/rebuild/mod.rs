@@ -16,6 +16,7 @@ mod recover;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,8 +42,9 @@ const FILE: &str = "vltava-rebuilding";
 struct Elected {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
-    /// The transactions of lower producer ids have no coordinator.
+    /// The first producer id since the last restore, or 0. The transactions of lower ones have no coordinator.
     first_own_producer_id: i64,
+    /// The only replica's uploads count as committed even above the known high watermark.
     is_only_replica: bool,
 }
 
@@ -70,17 +72,26 @@ fn decode_keys(content: &[u8]) -> BTreeSet<Key> {
     String::from_utf8_lossy(content).lines().filter_map(parse).collect()
 }
 
+/// Only a missing file means an empty list. After any other error, a log may be half rebuilt and must not lead.
+fn read_keys(disk: &Disk, path: &Path) -> io::Result<BTreeSet<Key>> {
+    match disk.read(path) {
+        Ok(content) => Ok(decode_keys(&content)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
+        Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
 impl Rebuilds {
-    pub(super) fn load(disk: &Disk, settings: &Settings) -> Rebuilds {
+    pub(super) fn load(disk: &Disk, settings: &Settings) -> io::Result<Rebuilds> {
         let path = Path::new(settings.metadata_log_dir()).join(FILE);
-        let unfinished = decode_keys(&disk.read(&path).unwrap_or_default());
-        Rebuilds {
+        let unfinished = read_keys(disk, &path)?;
+        Ok(Rebuilds {
             pending: Mutex::default(),
             changed: Notify::new(),
             unfinished: Mutex::new(unfinished),
             disk: disk.clone(),
             path,
-        }
+        })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -135,10 +146,10 @@ fn is_complete(partition: &Partition, registration: &PartitionRegistration) -> b
 }
 
 impl Wal {
-    /// Lists a replica that has just been opened for a rebuild, if the metadata assigns it to a directory that this
-    /// broker lacks.
-    /// The only replica is outdated if its old disk is mounted again after a rebuild on another one. Once the
-    /// controller has assigned it to this disk, only the file shows that.
+    /// Lists a replica that has just been opened for a rebuild, if it is the partition's only replica, and the metadata
+    /// assigns it to a directory that this broker lacks. That happens if its old disk is mounted again after a rebuild
+    /// on another one, so its log is outdated. Once the controller has assigned it to this disk, only the file shows
+    /// that.
     pub fn note_opened(&self, partition: &Partition, place: LogPlacement) {
         // A reserved id names no real directory. `ids_where(false)` lists the directories that are online.
         if partition.log().is_tiered()
@@ -155,7 +166,8 @@ impl Wal {
         self.rebuilds.pending.lock().remove(&partition.key());
     }
 
-    /// Calls `lead` now, or when the replica has recovered what the bucket holds.
+    /// Calls `lead` now, or when the replica has recovered what the bucket holds. `registration` is the metadata that
+    /// makes this replica the leader.
     pub fn lead_after_rebuild(
         &self,
         partition: &Arc<Partition>,
@@ -166,16 +178,17 @@ impl Wal {
         self.cancel_rebuild(partition);
         let epoch = registration.leader_epoch;
         let first_own_producer_id = first_own_producer_id(image);
-        // A cluster that rehearses a restore rejects producers, which this ensures before any replica leads.
+        // A cluster that rehearses a restore only reads the bucket, which another cluster owns. The flag makes it
+        // reject producers, and is set before any replica leads.
         if self.remote.is_read_only() {
             self.logs.partitions.store().is_read_only.store(true, Ordering::Relaxed);
         }
 
+        // The log is empty, or an earlier rebuild was interrupted.
         let is_lost =
             may_be_lost(partition, image) && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
-        // The only replica has fsynced what it acknowledged.
-        // `Recovering` marks an unclean election. With `Durability::Kafka`, even the only replica acknowledges without
-        // an fsync.
+        // `Recovering` marks an unclean election, after which the log may lack its last records. The only replica of a
+        // partition lacks none if it has fsynced what it acknowledged, which it does not with `Durability::Kafka`.
         let may_be_short = partition.log().is_tiered()
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering
             && (registration.replicas.len() > 1 || self.logs.durability == Durability::Kafka);
@@ -188,7 +201,7 @@ impl Wal {
             return lead();
         }
 
-        // The rebuild writes to the log as a follower without a leader.
+        // `keep_rebuilding` writes to the log, and then calls `lead`. Until then the replica follows no leader.
         partition.become_follower(NO_NODE, epoch);
         let is_only_replica = registration.replicas.len() == 1;
         let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id, is_only_replica };
@@ -216,6 +229,7 @@ impl Wal {
                         .partition(elected.partition.topic_name(), elected.partition.number())
                 };
                 raiser.set(pending().iter().map(stalled));
+                // The raiser has reported the error, so `expected` only returns the backoff.
                 tasks::sleep(retry.expected()).await;
             }
         }
@@ -225,5 +239,18 @@ impl Wal {
     async fn record_unfinished(self: &Arc<Self>, more: Vec<Key>) -> Result<(), Failure> {
         let wal = self.clone();
         self.blocking(move || wal.rebuilds.record(more)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_file_counts_as_an_empty_list() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+        assert!(read_keys(&Disk::os(), &directory.join(FILE)).unwrap().is_empty());
+        // Reading a directory fails with another error than `NotFound`.
+        assert!(read_keys(&Disk::os(), directory).is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Writes what the bucket holds into the logs of elected replicas. They share one survey and the downloads.
+//! Writes what the object store's bucket holds into the logs of elected replicas, which wait to lead until they have
+//! the committed records. They share one survey and the downloads.
 //!
 //! A *survey* finds each partition's objects, its *inventory*. The *plan* is the log that they describe: remote
 //! segments, and then *pieces* of WAL sections. A section is one partition's batches in a WAL object. Its
@@ -44,12 +45,12 @@ impl Wal {
     /// A replica that fails does not delay the others.
     pub(super) async fn recover_all(self: &Arc<Self>, pending: Vec<Elected>) -> Result<(), Failure> {
         // The incarnation rises with each restore or claim of the bucket. The call fails unless the cluster owns the
-        // bucket.
+        // bucket, and an earlier check of that counts for `OWNER_LEASE`.
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offsets, mut logs): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|elected| elected.partition.topic_name() == CONSUMER_OFFSETS);
-        // The offsets of a rehearsal are capped at the ends of the rebuilt logs.
-        // So in a rehearsal, where the cluster only reads the bucket, the offsets come after the logs.
+        // A rehearsal of a restore only reads the bucket, and caps the offsets at the ends of the rebuilt logs. So its
+        // offsets come after the logs, and otherwise before them.
         let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
         let mut results = self.recover_coordinators(incarnation, early).await;
 
@@ -61,6 +62,7 @@ impl Wal {
                 tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
             }
 
+            // The survey has covered the first of the logs, in their order.
             let surveyed = logs.drain(..found.partitions.len()).zip(found.partitions);
             let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
             // The logs are listed on the disk before the first write, so that a crash makes their rebuild start again.
@@ -135,6 +137,7 @@ impl Wal {
             self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, offset, &Bytes::new())?)).await?;
         }
 
+        // The plan's pieces follow `last`, the last remote segment of its log.
         if let Some(last) = recovery.plan.last_segment.map(|index| &inventory.segments[index]) {
             // The catalog of remote segments may lack these, as in a restored cluster.
             self.remote.register(&inventory.id, &inventory.segments).await?;
@@ -163,7 +166,8 @@ impl Wal {
         Ok(recovery.choose_pieces().map_err(AppendError::from)?)
     }
 
-    /// Downloads and appends the next pieces, in the order of their objects. Returns false if there are none.
+    /// Downloads and appends the next pieces, in the order of their objects. Returns false if there are none. A log
+    /// that cannot be written keeps its error in `failure`, which `complete` returns, and the other logs continue.
     async fn append_some(&self, all: &mut [Recovery]) -> Result<bool, Failure> {
         // Each log's next piece, with the oldest object first. Sections of one object can then share a download.
         let head = |index: usize, recovery: &Recovery| {
@@ -184,7 +188,8 @@ impl Wal {
         }
 
         let references: Vec<Reference> = chosen.iter().map(|(_, piece)| piece.section.reference).collect();
-        // The permit is released, because a retry needs another one. Only one rebuild runs at a time.
+        // `.0` drops the permit for the memory of the downloads, because a retry needs another one. The bytes can go
+        // uncounted, as only one rebuild runs at a time.
         let bodies = self.downloads.sections(&references).await.0;
 
         // The logs whose further chosen pieces no longer apply.
@@ -195,7 +200,7 @@ impl Wal {
             if stopped.contains(&index) {
                 continue;
             }
-            // The single read has retries.
+            // A failed section is read again on its own, with retries.
             if body.is_err() {
                 body = objects::read_section(&self.downloads, reference).await;
             }
@@ -210,7 +215,8 @@ impl Wal {
                     })
                     .await
                 }
-                // Another leader may have uploaded the same records.
+                // Another leader may have uploaded the same records, so the pieces are chosen again without the
+                // section.
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     tracing::error!(%partition, %error, "skipping a corrupt section of a WAL object");
                     stopped.insert(index);
@@ -219,6 +225,7 @@ impl Wal {
                     recovery.inventory.sections.retain(|section| *section != piece.section);
                     recovery.choose_pieces().map_err(|error| Failure::Log(error.into()))
                 }
+                // Any other error of the store ends the attempt for all logs, and the caller repeats it.
                 Err(error) => return Err(error.into()),
             };
             if let Err(error) = result {
@@ -238,6 +245,8 @@ impl Wal {
         let wal = self.clone();
         let partition = &recovery.elected.partition;
 
+        // The plan's gaps are committed records that the bucket lacks. The log must also reach `plan.committed`, the
+        // bucket's high watermark.
         let mut gaps = plan.gaps.clone();
         let local = partition.local_start()..partition.log_end();
         let expected = plan.committed.max(recovery.unreadable_end);
@@ -258,12 +267,13 @@ impl Wal {
             tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
         }
 
-        // Only decided transactions are tiered, so the marker of one that is still open there was lost.
         let offsets = recovery.known_offsets().map_err(AppendError::from)?;
         let decided_end = recovery.tiered_end;
         self.blocking(move || {
             let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
-            // The transaction of a producer from before a restore is aborted too, because it has no coordinator.
+            // An open transaction is aborted if its producer is from before a restore, because it has no coordinator.
+            // So is one that began within the remote segments: only decided transactions are tiered, so its marker was
+            // lost.
             if partition.log_end() > 0 {
                 let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |producer| {
                     producer.producer_id < *first_own_producer_id || producer.transaction_start < Some(decided_end)
@@ -293,6 +303,8 @@ impl Recovery {
         let Elected { partition, is_only_replica, .. } = &self.elected;
         let plan = &self.plan;
         let own = partition.log().latest_epoch()?;
+        // The bucket's leader epochs, each with an offset at which it has records. Those above the log's last epoch are
+        // a later leader's.
         let tiered = self.inventory.segments.iter().flat_map(|segment| segment.epochs.iter().copied());
         // The only replica's uploads count even above the known high watermark.
         let committed = plan.pieces.iter().filter(|piece| *is_only_replica || piece.offsets.start < plan.committed);
@@ -310,6 +322,7 @@ impl Recovery {
         let partition = &self.elected.partition;
         let from = partition.high_watermark().max(self.tiered_end);
         let end = partition.log_end();
+        // `continuation` selects the pieces that follow this offset and the epoch of the record before it.
         self.pieces = continuation(&self.inventory.sections, (from, partition.epoch_before(from)?)).into();
 
         // Skip the offsets at which the log has the same epoch, and so the same records.
@@ -342,6 +355,8 @@ impl Recovery {
         // The bucket's high watermark applies only if the log has the same epoch there.
         let is_same_log = last.map(|piece| piece.section.batch_epoch) == Some(partition.epoch_before(committed)?);
 
+        // The highest log start offset that a section or the leader's mark has recorded, but not beyond the plan's
+        // start.
         let log_start = self
             .inventory
             .sections

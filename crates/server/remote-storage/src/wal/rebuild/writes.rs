@@ -32,9 +32,9 @@ pub(super) fn append_recovered(
     })
 }
 
-/// Aborts the open transactions that no coordinator will end, and fsyncs the log. Returns how many it aborted.
-/// It first raises the log start offset and the high watermark (`committed`) to the given values. `is_orphaned` selects
-/// the producers whose transactions have no coordinator.
+/// Aborts the open transactions that will get no marker, and fsyncs the log. Returns how many it aborted. It first
+/// raises the log start offset and the high watermark (`committed`) to the given values. `is_orphaned` selects the
+/// producers of those transactions, such as one from before a restore, which has no coordinator.
 pub(super) fn finish_rebuild(
     partition: &Partition,
     epoch: LeaderEpoch,
@@ -43,13 +43,16 @@ pub(super) fn finish_rebuild(
     is_orphaned: impl Fn(&ActiveProducer) -> bool,
 ) -> Result<usize, AppendError> {
     let mut open = partition.log().active_producers()?;
-    // The markers of a mirrored topic come from its source.
+    // A topic that a mirror copies from another cluster fails `check_writable`. It gets no markers here, because they
+    // come from its source. With `is_marker`, the check would let it pass while a local transaction is open.
     let is_marker = false;
     open.retain(|producer| {
         partition.check_writable(is_marker).is_ok() && producer.transaction_start.is_some() && is_orphaned(producer)
     });
+    // The oldest transaction is aborted first. `shared_sort_by_key` is `sort_by_key` with less generated code.
     open.shared_sort_by_key(|producer| producer.transaction_start);
 
+    // `as_follower` holds the replica's write lock, and fails unless the replica follows in this epoch.
     partition.as_follower(epoch, || {
         // A truncation must be checkpointed before the first append after it.
         partition.checkpoint_truncation()?;

@@ -1,4 +1,5 @@
-//! Finds the source connectors in the backup of Connect's config topic. Their offsets may outlive their last records.
+//! Finds the source connectors in the backup of Connect's config topic. After a restore, their stored offsets may be
+//! ahead of the last records that they have written, which the backup may lack.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,15 +18,19 @@ use crate::wal::survey::Inventory;
 /// Further connectors of one topic are not named.
 const MAX_CONNECTORS: usize = 10_000;
 
-/// The source connectors by name, each with whether it has `auto.repair=true`.
+/// The source connectors by name, each with whether it has `auto.repair=true`, with which it reads its tables again by
+/// itself.
 pub(super) type Sources = BTreeMap<String, bool>;
 
-/// Replays the topic's only partition. The restore reports a corrupt object by itself, so this skips it.
+/// Replays the topic's only partition, whose objects `inventory` lists. The restore reports a missing or corrupt object
+/// by itself, so this skips it: `if_readable` gives `None`.
 pub(super) async fn read(store: &Store, downloads: &Downloads, inventory: &Inventory) -> Result<Sources, StoreError> {
-    // The plan is the log that the partition's objects describe: remote segments, and then pieces of WAL objects.
+    // The plan is the log that the partition's objects describe: remote segments, and then the later batches. Those
+    // are pieces of WAL objects, which are uploads with the recent batches of many partitions.
     let plan = inventory.plan();
     let mut sources = Sources::new();
     let mut segments = inventory.segments.clone();
+    // `shared_sort_by_key` gives the result of `sort_by_key` with less generated code.
     segments.shared_sort_by_key(|segment| segment.start);
 
     // The segments of different leaders can overlap.

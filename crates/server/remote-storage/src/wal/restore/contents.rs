@@ -35,7 +35,7 @@ pub(super) struct Backup {
     incarnation: u64,
     /// A later incarnation that has no metadata can still have records.
     latest_incarnation: u64,
-    /// The objects of that incarnation before the backup was read.
+    /// The objects of the latest incarnation before the backup was read. A change shows that it must be read again.
     pub(super) listed: Vec<String>,
     /// What later incarnations have written, which the restore sets aside.
     pub(super) abandoned: Option<String>,
@@ -159,7 +159,8 @@ impl Backup {
                 let name = objects::version(&directory, (*epoch).into());
                 let prefix = directory + "/";
                 let newest = listed.iter().rfind(|object| object.name.starts_with(&prefix));
-                // The listed backup is missing or empty, and no later leader has written a newer one.
+                // The receipt's backup is missing or empty, and no later leader has written a newer one. The names sort
+                // by their leader epochs.
                 if newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)) {
                     missing.push(name);
                 }
@@ -175,10 +176,11 @@ impl Backup {
         for key in &self.unknown {
             store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
         }
+        // This hides the corrupt segments from the brokers, and ignores the other names.
         for object in &self.report.unreadable {
             segments::set_aside(store, object).await?;
         }
-        // Before the fillers, because a repeated restore finds no gap once they exist.
+        // These records are removed before the fillers are written, because a repeated restore then finds no gap.
         for unmarked in &self.unmarked {
             unmarked.remove(store).await?;
         }
@@ -206,7 +208,9 @@ impl Backup {
         let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len() as i32);
         for number in 0..coordinators {
             let mut records = self.read_offsets(store, number).await?;
-            // An offset must not be beyond its restored log. A partition that is not tiered comes back empty.
+            // An offset must not be beyond its restored log. A partition that is not tiered comes back empty. `cap`
+            // also restarts an offset's retention, and drops tombstones, the offsets of deleted topics and other kinds
+            // of records.
             let end_of = |key: Key| self.ends.get(&key).map_or(0, |(end, _)| *end);
             records.retain_mut(|record| group_offsets::cap(record, &self.image, end_of, now_ms));
             for record in &records {
@@ -234,11 +238,14 @@ impl Backup {
         Ok(records.unwrap_or_default())
     }
 
-    /// Finds each tiered partition's log in the bucket, and checks its objects. At most `verify_bytes` of remote
-    /// segments are downloaded.
+    /// Finds each tiered or diskless partition's log in the bucket, and checks its objects. It fills in `ends`,
+    /// `unknown`, `fillers`, `unmarked` and the report. At most `verify_bytes` of remote segments are downloaded, and
+    /// the report counts the others as unverified.
     async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
         let mut tiered = Vec::new();
         let report = &mut self.report;
+        // Internal topics and `CATALOG_TOPIC`, the catalog of remote segments, are left out. `is_tiered` includes
+        // diskless topics. Any other topic is "classic": the bucket has none of its records, so it comes back empty.
         for topic in self.image.topics().filter(|topic| !types::is_internal(&topic.name) && topic.name != CATALOG_TOPIC)
         {
             for &partition in topic.partitions.keys() {
@@ -255,25 +262,29 @@ impl Backup {
             }
         }
 
-        // The config topics of Kafka Connect name the source connectors for the report.
+        // The config topics of Kafka Connect are read below, so that the report can name the source connectors.
         let config_topics = StateTopic::all(&self.image).filter(|(_, kind, _)| *kind == StateTopic::ConnectConfigs);
         let config_topics = BTreeSet::from_iter(config_topics.map(|(name, ..)| name.to_string()));
         let downloads = Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES));
         let latest = self.latest_incarnation;
 
-        // A survey covers as many of the remaining partitions as fit into its memory. Each gets an entry in `ends`.
+        // A survey lists the objects of as many of the remaining partitions as fit into its memory, and of at least
+        // one. Each of them gets an entry in `ends`, so the length of that is the number of partitions that are done.
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+            // Both checks drop what is corrupt: first the remote segments, then the sections of WAL objects. A WAL
+            // object has recent records of several partitions, with a section for each.
             report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
             found.verify(&downloads).await?;
-            // A partition that was uploaded after the snapshot, and that the snapshot lacks, shows that a newer
-            // snapshot is lost.
+            // `last_seen` has the incarnation and the metadata offset of each partition's last upload. A partition that
+            // was uploaded after the snapshot, and that the snapshot lacks, shows that a newer snapshot is lost.
             found
                 .last_seen
                 .retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
             self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
 
+            // An inventory has the segments and sections of one partition.
             for inventory in found.partitions {
                 if config_topics.contains(&*inventory.id.topic) {
                     report.source_connectors.extend(Box::pin(connectors::read(store, &downloads, &inventory)).await?);
@@ -283,6 +294,8 @@ impl Backup {
                 let id = inventory.id;
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
 
+                // A filler is a segment that stands in for a gap between two others, so that consumers can pass it. It
+                // has only abort markers. `unmarked` collects the aborted transactions for which it has no marker.
                 let mut unmarked = Vec::new();
                 for gap in &plan.gaps {
                     let filler = segments::filler(store, &id, &inventory.segments, gap.clone(), &mut unmarked).await?;
@@ -309,6 +322,7 @@ impl Backup {
         report.unreadable.extend(
             self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")),
         );
+        // `shared_sort_by` is `sort_by` with less generated code.
         report.partitions.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         report.unreadable.sort_unstable();
         report.unreadable.dedup();

@@ -27,7 +27,7 @@ impl Restore {
         incarnation: u64,
         now_ms: TimestampMs,
     ) -> Result<(), RestoreError> {
-        // This does nothing if nothing is missing.
+        // This lets consumers pass the lost records, if there are any. The caller has checked `--accept-loss` then.
         backup.accept_loss(store).await?;
         // A receipt lists the uploads, so that a later restore detects a missing one. That of a restore has no broker.
         let mut receipt = Receipt::default();
@@ -42,6 +42,7 @@ impl Restore {
         let mut records = self.initial_records(backup);
         // These epochs later tell the new cluster's records from those of the old one.
         store.put(&objects::epochs(incarnation), diverged::encode_first_epochs(&records)).await?;
+        // The claim tells the new brokers which store and incarnation are theirs.
         records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
 
         // The snapshot has no voters, and its batches have leader epoch 0. It comes last, because it shows other nodes
@@ -72,7 +73,7 @@ impl Restore {
         report_with(backup, &records)
     }
 
-    /// The old metadata without its nodes. No partition has a leader.
+    /// The new cluster's metadata: that of the backup without its nodes, and with no leader for any partition.
     pub(super) fn initial_records(&self, backup: &Backup) -> Vec<MetadataRecord> {
         use MetadataRecord::{Partition, ProducerIds};
         let mut records = backup.image.to_records();
@@ -81,6 +82,7 @@ impl Restore {
         let partitions =
             records.iter_mut().filter_map(|record| if let Partition(record) = record { Some(record) } else { None });
         for (index, old) in partitions.enumerate() {
+            // A reassignment that was running counts as complete.
             let mut replicas: Vec<NodeId> =
                 old.replicas.iter().copied().filter(|replica| !old.removing_replicas.contains(replica)).collect();
             // With `--brokers`, the replicas go round-robin to those brokers, at most one to each.
@@ -94,24 +96,29 @@ impl Restore {
                     .collect();
             }
 
+            // This is the partition's highest leader epoch in the bucket.
             let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |(_, epoch)| *epoch);
             // Only the first replica is in the ISR. It rebuilds the log from the bucket, and the others fetch it.
             *old = PartitionRecord {
                 topic_id: old.topic_id,
                 partition_id: old.partition_id,
                 leader: NO_NODE,
-                // At least one step higher, for the elections that the backup has missed and clients have seen.
+                // The epoch becomes a multiple of `RESTORED_EPOCH_STEP` that is more than one such step higher. That
+                // exceeds the epochs of elections which the backup has missed, but which clients have seen.
                 leader_epoch: (old.leader_epoch.max(stored_epoch) / RESTORED_EPOCH_STEP + 2)
                     .saturating_mul(RESTORED_EPOCH_STEP),
                 partition_epoch: 0,
                 isr: replicas.iter().copied().take(1).collect(),
+                // The list of directories stays empty if the metadata version has none.
                 directories: vec![Uuid::DIRECTORY_UNASSIGNED; replicas.len().min(old.directories.len())],
                 replicas,
                 ..PartitionRecord::default()
             };
         }
 
-        // The jump shows that the cluster was restored, and keeps its producer ids apart from all earlier ones.
+        // Each restore raises the next producer id to the next multiple of `RESTORED_PRODUCER_IDS`, and
+        // `first_own_producer_id` is the previous multiple. The jump shows that the cluster was restored, and keeps its
+        // producer ids apart from all earlier ones.
         let next_producer_id = first_own_producer_id(&backup.image).saturating_add(RESTORED_PRODUCER_IDS);
         records.push(ProducerIds(ProducerIdsRecord { broker_id: NO_NODE, next_producer_id, ..Default::default() }));
         records

@@ -54,7 +54,8 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Formats the directories of these settings. After a dry run or an unaccepted loss, nothing has changed.
+    /// Formats the directories of these settings. After a dry run or an unaccepted loss, nothing has changed, except
+    /// that a loss which is found only after the takeover leaves the bucket with its new owner.
     pub async fn run(
         &self,
         store: &Store,
@@ -73,7 +74,8 @@ impl Restore {
         }
 
         let (mut report, format) = self.prepare(store, clock.now_ms()).await?;
-        // The only voter would start a second cluster with the same id.
+        // `joins` means that the restored cluster runs already. As its only voter, this node would start a second
+        // cluster with the same id.
         if report.joins && (self.format.standalone || settings.is_controller() && settings.quorum_voters().len() == 1) {
             return Err(RestoreError::UsedClusterId(self.format.cluster_id.clone()));
         }
@@ -94,37 +96,46 @@ impl Restore {
         }
     }
 
-    /// Returns `None` if another node has changed the bucket meanwhile.
+    /// One attempt of `prepare`. Its result is the report for the operator, and how to format this node. The format is
+    /// `None` after a dry run or an unaccepted loss. Returns `Ok(None)` if another node has stored the initial metadata
+    /// meanwhile, so that the attempt must be repeated.
     async fn try_prepare(
         &self,
         store: &Store,
         now_ms: TimestampMs,
     ) -> Result<Option<(Restored, Option<Format>)>, RestoreError> {
         let cluster_id = &self.format.cluster_id;
+        // The owner is the cluster that may write to the bucket. `last` is the one that ran last, and `highest` is the
+        // highest incarnation that has objects.
         let owners = Owners::read(store).await?.ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
         if self.dry_run || self.read_only {
             return self.rehearse(store, &owners, now_ms).await.map(Some);
         }
-        // The restored cluster has started already.
+        // A broker of the restored cluster has started already, so this node only joins it.
         if owners.last.cluster_id == *cluster_id && has_run(store, &owners.last).await? {
             return self.join(store, &owners.last).await.map(Some);
         }
 
-        // A restore that has begun, on another node or before an interruption, continues its incarnation.
+        // A restore with this cluster id that has begun, on another node or before an interruption, continues its
+        // incarnation. Any other starts the next one.
         let incarnation = owners.highest + u64::from(!self.has_begun(store, &owners).await?);
+        // Version 0 of an incarnation's metadata is the snapshot that its restore writes.
         let initial = objects::version(&objects::metadata(incarnation), 0);
         let mut backup;
         // Another node has stored the initial metadata, so only the format is left to do.
         if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
             backup = Backup::open(store, incarnation).await?;
         } else {
+            // This reads the backup, and fails if its owner still runs. The error waits for the check below, because
+            // that owner may be this restore's own cluster.
             let read = self.read_unless_running(store, &owners, incarnation, now_ms).await;
             // Another node may have finished meanwhile, and its cluster may even run.
             if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
                 return Ok(None);
             }
 
-            // `silence` is the evidence that the old owner has stopped. It is checked again during the takeover.
+            // `silence` is the evidence that the old owner has stopped. `take` checks it again, and makes the new
+            // cluster the owner. A restore that is rejected for missing data leaves the bucket to the old owner.
             let silence;
             (silence, backup) = read?;
             if !self.is_rejected(&backup) {
@@ -134,10 +145,12 @@ impl Restore {
             if self.is_rejected(&backup) {
                 return Ok(Some((self.report_of(backup), None)));
             }
+            // This stores the new cluster's group offsets and `initial`. If several nodes do so, the first metadata
+            // wins.
             self.write_initial(store, &backup, incarnation, now_ms).await?;
         }
 
-        // The metadata is read back, so that all nodes use that of the first one.
+        // The metadata is read back, so that all nodes are formatted with the same records.
         let records = objects::read(store, &initial, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await?.records;
         let format = self.format_with(&backup, records.clone());
         Ok(Some((report_with(backup, &records), Some(format))))
@@ -177,6 +190,7 @@ impl Restore {
     }
 
     /// A node that comes late gets the metadata from the running quorum. Without one, it would start an empty cluster.
+    /// So it is formatted without the backup, and only if that cluster responds.
     async fn join(&self, store: &Store, owner: &Owner) -> Result<(Restored, Option<Format>), RestoreError> {
         let wait = CHALLENGE_WAIT + TAKEOVER_WAIT;
         // No restore has started incarnation 0, so this id is that of the original cluster.

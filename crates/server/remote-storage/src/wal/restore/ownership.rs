@@ -3,6 +3,10 @@
 //! An *incarnation* is a number that rises with each restore or claim of the bucket, and its *lineage* is an object
 //! that identifies its cluster. A *challenge* is an empty object that a running owner deletes. A `Silence` is the
 //! result of a challenge without a response, and ends when the owner shows a sign of life.
+//!
+//! In `Owners`, `stored` is the owner object if it is readable, `last` is the owner that ran last, and `highest` is the
+//! highest incarnation of any object. An incarnation has its *own backup* once one of its brokers has backed up the
+//! metadata.
 
 use std::ops::Range;
 
@@ -26,7 +30,8 @@ impl Restore {
         }
         // A restore writes its lineage before the owner object, so it may have stopped in between.
         let lineage = takeover::read_lineage(store, owners.highest).await?;
-        // If an earlier cluster is the owner again, the initial metadata is outdated.
+        // If the owner object names another cluster although this restore has stored its initial metadata, an earlier
+        // cluster is the owner again, and that metadata is outdated.
         let is_outdated =
             owners.stored.is_some() && objects::newest(store, &objects::metadata(owners.highest)).await?.is_some();
         Ok(lineage.is_some_and(|lineage| lineage.cluster_id.as_ref() == cluster_id) && !is_outdated)
@@ -97,7 +102,8 @@ impl Restore {
         Ok((silence, backup))
     }
 
-    /// Becomes the owner, and returns the backup as the old owner has left it.
+    /// Becomes the owner with this `incarnation`, and returns the backup as the old owner has left it.
+    /// `silence` and `backup` are the result of `read_unless_running`.
     pub(super) async fn take(
         &self,
         store: &Store,
@@ -108,9 +114,10 @@ impl Restore {
     ) -> Result<Backup, RestoreError> {
         let last = &owners.last;
         let owner = Owner::new(&self.format.cluster_id, incarnation);
-        // A node that is only formatted with the new id must not pass for the restored cluster.
+        // The lineage has the backup's topics, so that a node that is only formatted with the new id does not pass for
+        // the restored cluster. `None` stands for the checksum of the new metadata log's first batch, which does not
+        // exist yet.
         let lineage = Lineage::new(None, backup.image.topics().map(|topic| (topic.name.as_str(), topic.id)));
-        // The origin of the new metadata log is not known yet, so the lineage above has only the topics.
         let has_resumed = async || match &silence {
             Some(silence) => silence.has_ended(store).await,
             None => Ok(false),
@@ -129,6 +136,7 @@ impl Restore {
         // After this wait, the old cluster has noticed the new owner, and acknowledges no more uploads.
         tasks::sleep(TAKEOVER_WAIT).await;
         let current = takeover::read_owner(store).await?;
+        // Another restore or a claim has replaced the owner object in the meantime.
         if current.as_ref() != Some(&owner) {
             return Err(RestoreError::Overtaken(current.map(|owner| owner.cluster_id).unwrap_or_default()));
         }
@@ -145,7 +153,8 @@ impl Restore {
             return Err(RestoreError::Running(last.cluster_id.clone()));
         }
 
-        // The old cluster may have run until now.
+        // The old cluster may have written until now, so the backup is read again if its objects have changed, unless
+        // another node has already stored the initial metadata.
         if is_finished || list_names(store, last.incarnation).await? == backup.listed {
             return Ok(backup);
         }

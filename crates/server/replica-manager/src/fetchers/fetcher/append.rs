@@ -1,4 +1,8 @@
 //! Step 5 of a fetcher: appends the records of each partition, or truncates its log where the leader's differs.
+//!
+//! A *diskless* partition also has its records in a bucket of the object store, in the objects of a write-ahead log
+//! (WAL). A *section* is one partition's records in one such object. In place of records, the leader can send a
+//! *referral* to sections, which the follower has downloaded before this step.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +20,7 @@ use crate::fetchers::{Followed, Key, log_starts, messages};
 use crate::partition::{Diskless, Partition, Tiered};
 use crate::peers::PeerError;
 
-/// The logs have the records of a response. What remains is done once for all partitions, and the lists are usually
+/// The work that remains after a response was appended, and that is done once for all partitions. The lists are usually
 /// empty.
 #[derive(Default)]
 pub(super) struct AppendedResponse {
@@ -38,16 +42,21 @@ impl Fetcher {
         for topic in response.responses {
             for mut fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
+                // `followed` is the partition with the leader epoch to follow. It is missing if this fetcher no longer
+                // has the partition.
                 let Some(followed) = self.partitions.get(&key).cloned() else { continue };
                 // For a diskless partition, the leader reports the offset below which the bucket has all records.
                 let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
-                // The response has the first downloaded WAL section of a partition, and these follow it.
+                // The download has put the first section of a partition into `response`, and these follow it. They are
+                // kept apart because joining them would copy them. The list exists for every downloaded partition.
                 let later_sections = resolved.later_sections.remove(&key);
                 let is_downloaded = later_sections.is_some();
-                // The balancer's throttle needs the number of offsets that a replica gains while the balancer adds it.
+                // The balancer moves replicas automatically. While it adds this one, its throttle needs the number of
+                // offsets that the replica gains.
                 let end_before = followed.0.is_balanced_here().then(|| followed.0.log_end());
 
-                // The result has the number of bytes appended.
+                // The result has the number of bytes appended. `time_slice.spend` yields after a number of bytes, so
+                // that a large response does not block the thread's other tasks.
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => {
                         let mut result = self.append_unless_moved(&key, &followed, &fetched, stored_end);
@@ -62,11 +71,13 @@ impl Fetcher {
                         }
                         result
                     }
+                    // These two errors move the log to an offset that the leader can serve, and append nothing.
                     ErrorCode::OffsetOutOfRange => Box::pin(self.move_into_range(&key, &followed)).await?.map(|()| 0),
                     ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
-                // The downloaded objects lack records, so the next fetches request them from the leader itself.
+                // A gap in the offsets shows that the downloaded objects lack records, so the next fetches request them
+                // from the leader itself.
                 if is_downloaded && matches!(result, Err(PartitionError::Gap { .. })) {
                     self.reject_download();
                 }
@@ -79,7 +90,8 @@ impl Fetcher {
         Ok(appended)
     }
 
-    /// Stores what the next fetch must not confirm before it is on the disk, and updates the throttle and the metrics.
+    /// Writes the checkpoints of truncated logs and the moved log start offsets, which the next fetch must not confirm
+    /// before they are on the disk. Then it updates the throttle and the metrics.
     pub(super) fn finish_response(&mut self, appended: AppendedResponse) {
         for partition in &appended.truncated {
             partition.finish_truncation();
@@ -104,7 +116,7 @@ impl Fetcher {
         }
     }
 
-    /// Appends nothing to a partition that this fetcher is about to lose.
+    /// Like `append`, but appends nothing and returns 0 if the partition has an unapplied change, such as its removal.
     fn append_unless_moved(
         &self,
         key: &Key,
@@ -138,6 +150,7 @@ impl Fetcher {
             tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
         } else {
             partition.append_fetched(*epoch, directory, records, fetched)?;
+            // A follower of a diskless partition remembers what is in the bucket, in case it becomes the leader.
             Diskless::of(partition).update(|state, log| state.note_leaders_stored_end(stored_end, log));
         }
 
@@ -148,8 +161,8 @@ impl Fetcher {
         Ok(records.len())
     }
 
-    /// `result` has the bytes appended. `end_before` is the earlier log end of a replica that the balancer adds.
     /// Records a partition's result in `appended`, and then either delays the partition or advances its fetch position.
+    /// `result` has the bytes appended. `end_before` is the earlier log end of a replica that the balancer adds.
     fn note_partition(
         &mut self,
         appended: &mut AppendedResponse,
@@ -175,6 +188,8 @@ impl Fetcher {
         self.count_reassignment(partition, bytes);
         let offsets = end_before.map_or(0, |before| partition.log_end().saturating_sub(before).max(0) as u64);
         let leaders_backlog = end_before.and_then(|_| fetched.balancer_backlog());
+        // This counts the bytes towards a replication throttle, and returns whether that may delay the replica. The
+        // backlog is what the leader has counted towards the balancer's throttle.
         if self.charge_throttle(partition, Appended { bytes, offsets, leaders_backlog }, high_watermark) {
             appended.throttled.push(key);
         }
@@ -188,7 +203,7 @@ impl Fetcher {
         }
     }
 
-    /// The next fetch has the partition's new position.
+    /// Sets the partition's new position for the next fetch, and ends its series of errors.
     fn note_success(&mut self, key: Key, (partition, epoch): &Followed) {
         // Dropping the entry clears the condition that was raised for the failing partition.
         if !self.stuck.is_empty() {

@@ -50,7 +50,8 @@ impl Fetcher {
             self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
         }
         if matches!(error, PeerError::Closed | PeerError::Refused) {
-            // The leader's process may have ended. Metadata responses then wait briefly for the failover.
+            // The leader's process may have ended. Metadata responses then wait briefly for the failover. The flag says
+            // that no process listens on its port.
             self.parts.lost.lost(self.leader, *error == PeerError::Refused);
         }
 
@@ -66,13 +67,15 @@ impl Fetcher {
         }
     }
 
-    /// Leaves a partition out of the next fetches, and raises its condition if it keeps failing.
+    /// Leaves a partition out of the next fetches, and raises its condition (a problem that is reported to operators)
+    /// if it keeps failing. `key` is its topic id and number, and `epoch` is the leader epoch that it follows.
     #[cold]
     pub(super) fn delay_partition(&mut self, key: Key, (partition, epoch): &Followed, error: &PartitionError) {
         let now = self.parts.clock.monotonic();
-        // The number of this partition's errors in a row.
+        // `delay` returns the number of this partition's errors in a row, with which its back-off grows. After that
+        // time, the fetch session resumes it at `position`, the end of this replica's log.
         let errors = self.session.delay(&key, partition.position(*epoch), self.parts.options.max_backoff, now);
-        // A gap may mean lost records, so it is logged before the condition is raised.
+        // A gap may mean lost records, so it is logged even while there are too few errors for the condition.
         if errors < ERRORS_BEFORE_CONDITION && matches!(error, PartitionError::Gap { .. }) {
             tracing::warn!(target: "replication", %partition, leader = self.leader, %error, "fetching records again");
         }
@@ -92,6 +95,7 @@ impl Fetcher {
             _ => "",
         };
         let condition = REPLICA_STUCK.because(format_args!("fetching from broker {}: {error}{hint}", self.leader));
+        // The condition lasts until the partition's entry is removed from `stuck`.
         let raiser = self.stuck.entry(key).or_insert_with(|| self.parts.conditions.raiser());
         raiser.raise(condition.partition(partition.topic_name(), partition.number()));
     }

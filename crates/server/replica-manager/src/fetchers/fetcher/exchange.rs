@@ -18,7 +18,9 @@ const CHECK_AFTER: Duration = Duration::from_millis(500);
 pub(super) struct Accepted(pub(super) FetchResponse);
 
 impl Fetcher {
-    /// `None` if the fetch was abandoned for new partitions, or if the leader has lost the session.
+    /// Sends the fetch and updates the session from the response. Returns `None` if the fetch was abandoned for new
+    /// partitions, or if the leader has lost the session. `Flushed` is a planned fetch whose offsets may be
+    /// acknowledged to the leader.
     pub(super) async fn exchange(&mut self, flushed: Flushed) -> Result<Option<Accepted>, PeerError> {
         let Flushed(planned) = flushed;
         let Some(response) = self.request_with_timeout(&planned).await? else {
@@ -44,6 +46,7 @@ impl Fetcher {
 
     /// Reports a late response to the failure detector, and gives up after `replica.socket.timeout.ms`.
     async fn request_with_timeout(&mut self, planned: &PlannedFetch) -> Result<Option<FetchResponse>, PeerError> {
+        // The clones free `self` for `request`. `own_parts` has a reference count that no other fetcher writes.
         let parts = self.own_parts.clone();
         let alarm = self.alarm.clone();
         let leader = self.leader;
@@ -64,7 +67,7 @@ impl Fetcher {
         let Some(response) = response else { return Ok(None) };
 
         let delay = tasks::now().saturating_duration_since(due);
-        // This answers the check that `overdue` has started.
+        // This ends the check that `overdue` has started: the leader has responded after all.
         if delay >= CHECK_AFTER {
             parts.detector.reached(leader);
         }
@@ -75,9 +78,11 @@ impl Fetcher {
         Ok(Some(response))
     }
 
-    /// `None` if the fetch was abandoned for new partitions.
+    /// Connects if necessary, sends the planned fetch, and receives its response. Returns `None` if the fetch was
+    /// abandoned because new partitions have arrived, which must not wait while the leader parks it.
     async fn request(&mut self, planned: &PlannedFetch) -> Result<Option<FetchResponse>, PeerError> {
-        // An incremental fetch needs the connection that has its session.
+        // A connection whose SASL session is about to expire is replaced, but not for an incremental fetch, which needs
+        // the connection that has its fetch session. A full fetch has the session epoch 0.
         let is_incremental = planned.content.session_epoch != 0;
         let is_connected =
             self.connection.as_ref().is_some_and(|connection| is_incremental || !connection.is_expiring());
@@ -87,6 +92,7 @@ impl Fetcher {
         }
 
         let version = self.connection.as_ref().ok_or(PeerError::Closed)?.version(Api::Fetch)?;
+        // This is the first version with topic ids, which every broker in a KRaft cluster has.
         if version < messages::MIN_FETCH_VERSION {
             return Err(PeerError::Unsupported(Api::Fetch));
         }
@@ -94,7 +100,7 @@ impl Fetcher {
 
         let connection = self.connection.as_mut().ok_or(PeerError::Closed)?;
         let alarm = &self.alarm;
-        // The fetch times out if no byte arrives for this long.
+        // The fetch times out if no byte arrives for this long. `alarm` is the timer for that.
         let silence = planned.max_wait + self.max_silence;
         let sent_at = tasks::now();
         self.sent_at = Some(sent_at);
@@ -103,6 +109,7 @@ impl Fetcher {
             biased;
             response = self.receiver.receive::<FetchRequest>(connection, version, silence, alarm) => {
                 let response = response?;
+                // The window derives the size of the next responses from the measured rate and round trip time.
                 if let Some(at) = self.receiver.first_byte_at {
                     self.window.note_round_trip(at.saturating_duration_since(sent_at));
                 }
@@ -111,8 +118,8 @@ impl Fetcher {
             () = has_new_partitions(&self.mailbox) => {}
         }
 
-        // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
-        // With Apache Kafka, the only way to end the parked fetch is to abandon it with its connection.
+        // New partitions have arrived, and only the next fetch can request them. A Vltava leader completes a parked
+        // fetch when another request arrives. With Apache Kafka, the only way to end it is to abandon its connection.
         if !connection.is_vltava() {
             return Ok(None);
         }
@@ -123,7 +130,7 @@ impl Fetcher {
         Ok(Some(response))
     }
 
-    /// Returns false if new partitions arrived first.
+    /// Connects to the leader. Returns false if new partitions arrived first, which abandons the attempt.
     pub(super) async fn connect(&mut self) -> Result<bool, PeerError> {
         let parts = &self.parts;
         let address = Address::of_broker(&parts.cluster.image(), self.leader, &parts.options.listener)?;
@@ -136,7 +143,7 @@ impl Fetcher {
 
         // The leader no longer counts as a broker whose process may have ended.
         parts.lost.found(self.leader);
-        // An expiring connection has stayed open until now, or the leader would suspect this follower.
+        // This closes an expiring connection. Closing it earlier would make the leader suspect this follower.
         self.connection = Some(connection);
         Ok(true)
     }
@@ -150,8 +157,9 @@ impl Fetcher {
             messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, window, version);
 
         request.max_bytes = request.max_bytes.min(self.receiver.max_bytes());
-        // A probe measures the round trip time, and the first fetch after partitions have moved between fetchers delays
-        // the leader's lease. With `min_bytes` 0, the leader responds at once.
+        // With `min_bytes` 0, the leader responds at once. A probe needs that to measure the round trip time. So does
+        // the first fetch after a handover of partitions between fetchers, because a new session counts for the
+        // leader's lease only from its second fetch on.
         let may_park = !self.is_probe && !self.is_after_handover;
         request.min_bytes = if may_park { request.min_bytes.min(request.max_bytes) } else { 0 };
         // A fetcher of diskless partitions offers to download their records from the object store.

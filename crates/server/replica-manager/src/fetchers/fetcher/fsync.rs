@@ -1,4 +1,7 @@
-//! Step 2 of a fetcher: with `vltava.durability=synced` or a flush rule, it acknowledges only what is on its disk.
+//! The step before a follower sends a fetch, whose offsets acknowledge all earlier records to the leader.
+//!
+//! With `vltava.durability=synced`, or when `flush.messages` or `flush.ms` requires it, the follower fsyncs first. The
+//! same holds for a replica that a reassignment makes the only one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +16,7 @@ use crate::partition::{Durability, Partition};
 pub(super) struct Flushed(pub(super) PlannedFetch);
 
 impl Fetcher {
-    /// `None` if an fsync has failed.
-    /// The fetch is then outdated. Otherwise its logs are fsynced as far as required.
+    /// Fsyncs the logs of a fetch as far as required. Returns `None` if an fsync has failed, which outdates the fetch.
     pub(super) async fn fsync_if_required(&mut self, planned: PlannedFetch) -> Option<Flushed> {
         // An incremental fetch lists only the partitions whose position has changed, so an empty one acknowledges
         // nothing new.
@@ -22,12 +24,19 @@ impl Fetcher {
             return Some(Flushed(planned));
         }
 
+        // The canary is a deliberate bug that only tests enable.
         let always = self.parts.durability == Durability::Synced && !canary::planted("follower-skips-fsync");
+        // A reassignment removes the old replicas in the same step in which the new one joins the ISR. From then on, no
+        // other machine has the acknowledged records. `needs_sync(1)` is whether the durability mode requires an fsync
+        // with an ISR of that size.
+        let fsyncs_only_copy = self.parts.durability.needs_sync(1);
         let now_ms = self.parts.clock.now_ms();
         let mut due = Vec::new();
         for (key, _) in &planned.content.partitions {
             if let Some((partition, _)) = self.partitions.get(key)
-                && (always || partition.log().needs_sync(now_ms))
+                && (always
+                    || (fsyncs_only_copy && partition.becomes_only_replica())
+                    || partition.log().needs_sync(now_ms))
             {
                 due.push(partition);
             }
@@ -54,6 +63,7 @@ impl Fetcher {
         for key in &failed {
             self.remove(key);
         }
+        // The next fetch is a full one, which starts a new fetch session.
         self.session.reset();
         None
     }

@@ -1,4 +1,6 @@
-//! Moves partitions between the fetchers of a leader when their number changes, with the load or with its key.
+//! Moves partitions between the fetchers of a leader when their number changes, with the load or with
+//! `num.replica.fetchers`. The shared `table` assigns each partition to a fetcher. A fetcher is represented by its
+//! `mailbox`, through which the others and the metadata publisher send it changes.
 //!
 //! The leader must not mistake a move for a failure, or it would remove the follower from the ISR:
 //!
@@ -28,7 +30,9 @@ impl Fetcher {
         }
     }
 
-    /// Returns false if the table is locked. The publisher may hold it while it waits for a stalled write.
+    /// Does the work of `hand_over`. It does not wait for the table's lock, because the metadata publisher may hold
+    /// that while it waits for a stalled write. It then returns false, so that the next call tries again. Otherwise it
+    /// returns true, also if a partition has stayed because its target is not connected.
     #[cold]
     fn try_hand_over(&mut self) -> bool {
         let shared = self.table.clone();
@@ -42,20 +46,21 @@ impl Fetcher {
             if !Arc::ptr_eq(&assigned.mailbox, &self.mailbox) {
                 continue;
             }
-            // A partition belongs to that fetcher if there is one, and otherwise to its home: its own fetcher under
-            // high load.
+            // A partition belongs to `only_fetcher` if there is one, and otherwise to its home: its own fetcher under
+            // high load. A home that is for diskless topics always keeps its partitions.
             let target = assigned.home.or_merged(only_fetcher.as_ref());
             if Arc::ptr_eq(&target, &self.mailbox) {
                 continue;
             }
             if !target.is_connected.load(Ordering::SeqCst) {
-                // The target connects, and then has this check repeated.
+                // The target sees the flag and connects. It then raises the pool's version, so this check runs again.
                 target.is_awaited.store(true, Ordering::SeqCst);
                 target.changed.notify_one();
                 continue;
             }
 
-            // A change that is not applied yet goes along, because the table has the latest leader epoch.
+            // A change that still waits in this mailbox can be dropped: the target gets `assigned.followed` from the
+            // table, which has the partition's latest leader epoch.
             self.mailbox.changes.lock().remove(key);
             self.remove(key);
             target.post(*key, Some(assigned.followed.clone()));
@@ -101,7 +106,8 @@ impl Fetcher {
         self.partitions.is_empty() && self.connection.is_none() && self.mailbox.is_awaited.load(Ordering::SeqCst)
     }
 
-    /// A failure does not make the leader a suspect, because the fetcher that has the partitions still reaches it.
+    /// Connects so that another fetcher can hand over partitions. A failure is not reported to the failure detector,
+    /// because the fetcher that has the partitions still reaches the leader.
     pub(super) async fn connect_for_handover(&mut self) {
         let Err(error) = self.connect().await else {
             self.has_warned_of_handover = false;
@@ -116,7 +122,7 @@ impl Fetcher {
 
         // Other fetchers notify the mailbox whenever they check their partitions, which must not end the backoff.
         tasks::timeout(self.parts.options.max_backoff, has_new_partitions(&self.mailbox)).await;
-        // They ask again if they still need this fetcher.
+        // Those that still need this fetcher set the flag again.
         self.mailbox.is_awaited.store(false, Ordering::SeqCst);
         self.pool.request_handovers();
     }

@@ -2,6 +2,8 @@
 //! in one task.
 //!
 //! The fetch offset is the acknowledgement, so only one fetch is in flight.
+//!
+//! In a *handover*, a fetcher passes partitions to another fetcher of the same leader.
 
 mod append;
 mod backoff;
@@ -39,10 +41,11 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 /// Fetches partitions from one leader.
 pub(super) struct Fetcher {
     parts: Arc<FetcherParts>,
-    /// The same, behind a reference count that no other fetcher writes.
+    /// The same, behind a reference count that no other fetcher writes. Each fetch clones this one.
     #[expect(clippy::redundant_allocation, reason = "the outer count is the purpose")]
     own_parts: Arc<Arc<FetcherParts>>,
     leader: NodeId,
+    /// What this fetcher shares with the other fetchers and the metadata publisher, such as changes of its partitions.
     mailbox: Arc<Mailbox>,
     partitions: HashMap<Key, Followed>,
     session: FetchSession<Key>,
@@ -52,15 +55,20 @@ pub(super) struct Fetcher {
     /// A download has failed, so the fetcher requests the records from the leader until then.
     direct_until: Duration,
     download: DownloadState,
+    /// The response size that the measured rate and round trip time call for.
     window: FetchWindow,
     connection: Option<Connection>,
     receiver: FetchReceiver,
+    /// How long a fetch may get no byte after its wait. Each timeout in a row doubles it.
     max_silence: Duration,
+    /// The timer for the timeouts of a fetch.
     alarm: Arc<tasks::Alarm>,
     retry: Retry,
     /// The condition of each partition that keeps failing.
     stuck: HashMap<Key, Raiser>,
+    /// All fetchers, and the assignment of the partitions to them.
     table: Arc<Mutex<Table>>,
+    /// Decides from the measured rounds how many fetchers run, unless that number is fixed.
     pool: Arc<Pool>,
     /// The version of the pool at which this fetcher last looked for partitions to hand over.
     pool_version: u64,
@@ -78,23 +86,26 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// Fetches for as long as the broker runs.
     pub(super) async fn run(mut self) {
-        // This waits until the other brokers have reached this one. A replica that joined an ISR earlier could be
-        // elected although it is unreachable.
+        // The failure detector waits until the other brokers have reached this one, or have had the time to report that
+        // they cannot. A replica that joined an ISR earlier could be elected although it is unreachable.
         self.parts.detector.introduced().await;
         loop {
-            // The fetcher gives away the partitions that belong to other fetchers, takes its new ones, and publishes
-            // whether it is connected.
+            // The fetcher gives away the partitions that belong to other fetchers, and takes its new ones. It publishes
+            // whether it is connected, because only then can it take over partitions.
             self.hand_over();
             self.apply_changes();
             self.announce_connection();
 
             let planned = match self.plan_fetch() {
                 Plan::Fetch(planned) => planned,
+                // Another fetcher waits to hand over partitions, and this one has none that would make it connect.
                 Plan::Wait(_) if self.must_connect_for_handover() => {
                     // Boxed, because connecting is rare and its future is large.
                     Box::pin(self.connect_for_handover()).await;
                     continue;
                 }
+                // No partition can be fetched now. This sleeps until the partitions change, or until one that backs off
+                // or is throttled is due.
                 Plan::Wait(next_retry) => {
                     self.wait_for_partitions(next_retry).await;
                     continue;
@@ -109,7 +120,7 @@ impl Fetcher {
                 // The next connection may take another route.
                 self.window = FetchWindow::default();
             }
-            // The response is gone, so its memory is released.
+            // The response has been dropped, so this releases its memory reservation, and a buffer that is too large.
             self.receiver.finish(self.connection.as_mut());
 
             match result {
@@ -119,14 +130,16 @@ impl Fetcher {
         }
     }
 
-    /// A step that returns `None` has outdated the fetch, and the loop plans another one.
+    /// Runs one round: fsync, request, download and append. A step that returns `None` has outdated the fetch, and the
+    /// loop plans another one.
     async fn fetch(&mut self, planned: PlannedFetch) -> Result<(), PeerError> {
         // Rounds are measured only if the number of fetchers follows the load.
         let began = self.pool.is_adaptive().then(tasks::now);
         let Some(flushed) = self.fsync_if_required(planned).await else { return Ok(()) };
 
-        // The request's fetch offsets acknowledge what the previous response brought.
+        // The request's fetch offsets acknowledge the records of the previous response.
         let Some(response) = self.exchange(flushed).await? else { return Ok(()) };
+        // For a diskless partition, the response may refer to WAL objects instead of carrying the records.
         let downloaded = self.download_referrals(response).await;
 
         let appended = self.append_partitions(downloaded).await?;
@@ -140,8 +153,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// The measurements of the fetch that has just ended.
-    /// `None` if the time of the request or of the response is unknown.
+    /// The measurements of the fetch that has just ended; `None` if the time of the request or response is unknown.
     fn finished_round(&self, began: Instant) -> Option<Round> {
         let wait = self.receiver.first_byte_at?.saturating_duration_since(self.sent_at?);
         let bytes = self.window.last_response_bytes();

@@ -29,6 +29,7 @@ impl Fetcher {
         if has_changes {
             self.take_changes();
         }
+        // Only the fetchers that have partitions divide the memory for responses.
         self.receiver.set_active(!self.partitions.is_empty());
     }
 
@@ -40,7 +41,8 @@ impl Fetcher {
         for (key, change) in changes {
             // A partition starts without its backoff under a new epoch.
             self.remove(&key);
-            // The leader may not know a new epoch yet. It would fail a probe instead of waiting for its metadata.
+            // The next fetch must not be a probe, which the leader does not park. A leader that does not know a new
+            // epoch yet would fail it instead of waiting for its metadata.
             self.is_probe = false;
             if let Some((partition, epoch)) = change {
                 self.session.set(key, partition.position(epoch));
@@ -54,6 +56,7 @@ impl Fetcher {
         self.session.remove(key);
         self.partitions.remove(key);
         self.throttled.remove(key);
+        // `stuck` has the condition, a problem reported to operators, of each partition that keeps failing.
         self.stuck.remove(key);
         if self.partitions.is_empty() {
             // No partition needs the leader any more, so the backoff and the condition of an unreachable leader end.
@@ -61,25 +64,32 @@ impl Fetcher {
         }
     }
 
+    /// Builds the content of the next Fetch request to the leader, and chooses how long the leader may park it. Returns
+    /// `Wait` if there is no partition, or if all of them back off after an error or are throttled.
     pub(super) fn plan_fetch(&mut self) -> Plan {
-        // The leader keeps the session with the connection.
+        // The leader keeps the fetch session with the connection, so a new connection needs a new session. A connection
+        // whose SASL session is expiring is about to be replaced.
         if self.connection.as_ref().is_none_or(Connection::is_expiring) {
             self.session.reset();
         }
 
         let now = self.parts.clock.monotonic();
+        // A partition is out of the session while the replication quota throttles it. This puts back those that may
+        // resume, and returns when to check the others.
         let throttled_until = self.resume_throttled(now);
         let content = self.session.next_fetch(now);
         // For the metrics: the partitions that back off after an error.
         self.mailbox.failed.store(self.session.delayed_count(), Ordering::Relaxed);
 
+        // The session's deadline is the earliest end of a backoff.
         let next_due = self.session.deadline().into_iter().chain(throttled_until).min();
         let next_retry = next_due.map(|due| due.saturating_sub(now));
         let Some(content) = content else { return Plan::Wait(next_retry) };
 
-        // A parked fetch must not delay a partition that is due. The request truncates the time to milliseconds.
+        // A parked fetch must not delay a partition that is due. The request truncates the time to milliseconds, so one
+        // is added. Otherwise the fetch would return just before the partition is due.
+        // The configured wait is `replica.fetch.wait.max.ms`.
         let max_wait = self.parts.options.max_wait;
-        // So one is added, or the fetch would return just before the partition is due.
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
         Plan::Fetch(PlannedFetch { content, max_wait })
     }

@@ -1,5 +1,7 @@
 //! The follower throttles: `follower.replication.throttled.rate`, and the balancer's for the replicas that it adds.
 //! While one is exceeded, its replicas outside the ISR leave the fetch session.
+//!
+//! The *balancer* is Vltava's automatic reassignment of replicas between brokers.
 
 use std::time::Duration;
 
@@ -26,11 +28,13 @@ fn delay_of(throttles: &Throttles, partition: &Partition, now: Duration) -> Opti
         true => &throttles.balancer_follower,
         false => Some(&throttles.follower).filter(|_| partition.is_throttled_as_follower())?,
     };
+    // `allowance` fails with the time to wait while the rate is exceeded.
     throttle.allowance(now).err().filter(|_| !partition.is_in_isr())
 }
 
 impl Fetcher {
-    /// Counts appended bytes towards a throttle. Returns whether the throttle may delay the replica.
+    /// Counts appended bytes towards a throttle. Returns whether the throttle may delay the replica, in which case the
+    /// caller passes it to `throttle`. `high_watermark` is the leader's, from the same response.
     pub(super) fn charge_throttle(&self, partition: &Partition, appended: Appended, high_watermark: Offset) -> bool {
         // A replica that the balancer adds has the balancer's throttle instead of the configured one.
         let is_balanced = partition.is_balanced_here();
@@ -42,11 +46,13 @@ impl Fetcher {
         let now = self.parts.clock.monotonic();
         let is_in_isr = partition.is_in_isr();
         if !is_balanced {
+            // Bytes beyond the rate are a debt that delays the throttled replicas. A replica in the ISR is never
+            // delayed, so `record` caps the debt that its bytes cause.
             throttles.follower.record(appended.bytes, is_in_isr, now);
         } else if !is_in_isr {
-            // That throttle counts only the backlog: what is copied beyond the records that producers have added
-            // meanwhile.
-            // The estimate is too low if the new records are smaller than the old ones.
+            // The balancer's throttle counts only the backlog: what is copied beyond the records that producers have
+            // added meanwhile. The leader's count is preferred, because the local estimate is too low if the new
+            // records are smaller than the old ones.
             let estimate = partition.backlog_in_fetched(appended.bytes, appended.offsets, high_watermark.max(0) as u64);
             let backlog = appended.leaders_backlog.map_or(estimate, |bytes| appended.bytes.min(bytes as usize));
             throttles.balancer_follower.record(backlog, is_in_isr, now);

@@ -1,4 +1,7 @@
 //! Joins a replica's `DisklessState` with its log, its followers and the broker's upload queue.
+//!
+//! The mode says when followers get records directly from the leader instead of through the bucket: `never`, `always`,
+//! or in mode `auto` when that is cheaper or the store is slow.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -38,12 +41,15 @@ impl<'p> Diskless<'p> {
         Diskless(partition)
     }
 
-    /// Applies the topic's configuration; `None` if it is not diskless.
+    /// Applies the topic's configuration. `mode` is `vltava.diskless.direct`, or `None` if the topic is not diskless.
+    /// `max_backlog` is how long a record may wait for its upload before mode `never` rejects appends. It is taken only
+    /// when the partition becomes diskless.
     pub fn configure(partition: &Arc<Partition>, mode: Option<DirectMode>, max_backlog: Duration) {
         let diskless = Diskless::of(partition);
         let slot = &partition.features.diskless;
         // The write gate keeps the role and the log end from changing meanwhile.
         let gate = partition.write_gate.lock();
+        // This is `None` on a follower.
         let epoch = partition.as_leader(|leader| leader.epoch());
 
         let mut enabled = slot.enabled.lock();
@@ -53,7 +59,8 @@ impl<'p> Diskless<'p> {
             (Some(mode), enabled) => {
                 let state = DisklessState::new(mode, max_backlog, epoch, diskless.log_offsets(), partition.log.size());
                 *enabled = Some(Box::new(Enabled { state, partition: Arc::downgrade(partition) }));
-                // The partition has just become diskless, which the metadata backup in the bucket must record.
+                // The partition has just become diskless. The bucket also has a backup of the cluster's metadata, which
+                // must record that, so the task that writes it is woken.
                 diskless.uploads().has_diskless.store(true, Ordering::Relaxed);
                 diskless.uploads().needs_backup.notify_one();
             }
@@ -62,6 +69,8 @@ impl<'p> Diskless<'p> {
         slot.is_on.store(mode.is_some(), Ordering::SeqCst);
         drop(enabled);
         drop(gate);
+        // Under the new mode, existing records may need an upload, or may no longer have to wait for one before
+        // followers get them.
         diskless.resume_uploads();
     }
 
@@ -125,9 +134,9 @@ impl<'p> Diskless<'p> {
         self.with(|state, _| Some(state.awaits_backup())) == Some(true)
     }
 
-    /// Adds what the leader of this epoch knows to be in the bucket to the next receipt.
-    /// A receipt is an object in which a broker records its uploads, so that a restore notices a missing one.
-    /// `tiered_end` is the end of the partition's remote segments.
+    /// Adds what the leader of this epoch knows to be in the bucket to the next receipt. That is an object in which a
+    /// broker records its uploads, so that a restore notices a missing one. `tiered_end` is the end of the partition's
+    /// remote segments.
     pub fn note_stored(self, leader_epoch: LeaderEpoch, tiered_end: Option<Offset>) {
         let Some(end) = self.stored_end().max(tiered_end) else { return };
         let log = StoredLog { leader_epoch, end, start: self.0.log_start() };
@@ -161,6 +170,7 @@ impl<'p> Diskless<'p> {
             let uploads = self.uploads();
             // Whether partitions in mode `auto` replicate through the bucket at present.
             let uses_bucket = uploads.auto_uses_bucket.load(Ordering::SeqCst);
+            // The result is `None` on a follower, which uploads nothing.
             let appended = enabled.state.appended(self.log_offsets(), uses_bucket, || self.now())?;
             if appended.joins_queue {
                 uploads.queue.lock().push_back(enabled.partition.clone());
@@ -178,20 +188,22 @@ impl<'p> Diskless<'p> {
     /// Queues what is left to upload, and replicates what need not wait.
     pub fn resume_uploads(self) {
         if !self.queue_upload() {
+            // A `Precedence` counts the fetches that a connection's appends wake. No connection waits for them here.
             self.0.replicate(&Precedence::default());
         }
     }
 
-    /// Wakes the followers' fetches if records wait for their upload. See [`Uploads::are_failing`].
+    /// Wakes the followers' fetches if records wait for their upload. While uploads fail, the followers get those
+    /// records from the leader.
     pub fn offer_withheld(self) {
         if self.upload_lag().is_some() {
             self.0.replica_fetches.mark();
         }
     }
 
-    /// See [`DisklessState::refer`].
     /// Returns the WAL sections for a follower at this offset, and whether it gets the records themselves. `download`
-    /// is the number of bytes that it can still download.
+    /// is the number of bytes that it can still download, or `None` if it does not download. Returns `None` unless this
+    /// broker leads a diskless partition.
     #[inline]
     pub fn refer(self, offset: Offset, download: Option<&mut u32>) -> Option<(Referral, bool)> {
         self.with(|state, log| state.refer(offset, download, self.uploads().are_failing.load(Ordering::Relaxed), log))

@@ -2,7 +2,9 @@
 //!
 //! The producer ids of two clusters collide, and the source's open transactions would never end here. So before the
 //! first local batch, a leader aborts those transactions and appends a marker at which every replica forgets the
-//! source's producers.
+//! source's producers. These are the *final markers*, and appending them *seals* the log.
+//!
+//! A *mirror* copies a topic from another cluster, its *source*, until a *switch* makes the topic writable.
 
 use std::sync::Arc;
 
@@ -52,6 +54,7 @@ impl<'p> Mirrored<'p> {
         let has_grown = self.0.is_leader() && self.seal_if_missed(self.0.leader_epoch());
         drop(gate);
         if has_grown {
+            // This lets the followers fetch the markers, and the high watermark advance.
             self.0.log_has_grown(&Precedence::default());
         }
     }
@@ -61,7 +64,7 @@ impl<'p> Mirrored<'p> {
         self.set(limits, MirrorState::set_retention);
     }
 
-    /// See [`MirrorState::copied_retention`].
+    /// The source's retention limits, and the offset up to which they may delete; `None` if they may delete nothing.
     pub fn copied_retention(self) -> Option<(Arc<LogOptions>, Offset)> {
         self.with(|state| state.copied_retention(self.0.log_start()))?
     }
@@ -70,7 +73,8 @@ impl<'p> Mirrored<'p> {
         self.with(|state| state.read_only_topic().cloned())?
     }
 
-    /// Rejects the appends of producers and coordinators to a mirrored topic.
+    /// Rejects the appends of producers and coordinators to a mirrored topic. The exception is a transaction marker
+    /// (`is_marker`) while a local transaction is open.
     #[inline]
     pub(super) fn check_writable(self, is_marker: bool) -> Result<(), AppendError> {
         let read_only = self.with(|state| match state.access() {
@@ -87,11 +91,12 @@ impl<'p> Mirrored<'p> {
         }
     }
 
-    /// A transaction that wrote while the existing topic joined a mirror must end as its coordinator decides.
+    /// Whether a local transaction is open, which wrote while the existing topic joined a mirror. It must end as its
+    /// coordinator decides.
     fn has_local_transaction(self, topic: &MirroredTopic) -> bool {
         let common_end = || self.own_offset(topic, key::COMMON_ENDS);
-        // An existing topic joins without a truncation, and the records from its common end with the source on are
-        // local. `None`, for no open transaction, compares as less.
+        // If `REMOVES` is `nothing`, an existing topic has joined without a truncation, and the records from its common
+        // end with the source on are local. `None`, for no open transaction, compares as less.
         topic.text(key::REMOVES) == "nothing"
             && self.0.producers().iter().any(|producer| producer.transaction_start >= Some(common_end()))
     }
@@ -102,10 +107,13 @@ impl<'p> Mirrored<'p> {
     }
 
     /// Ends the copy with the final markers. A repetition adds nothing. Returns the offset after the last mirrored
-    /// record, and what must be committed.
+    /// record, and the log end that the caller must wait for until it is committed.
     pub fn seal(self) -> Result<(Offset, Unacknowledged), AppendError> {
         let partition = self.0;
+        // The write gate is the lock that each write and each change of role holds.
         let gate = partition.lock_write_gate();
+        // Like an append with `acks=all`, this needs a leader with a large enough ISR. A term is an unbroken period in
+        // which this broker leads.
         let any_term = None;
         let needs_isr = true;
         let (term, epoch) = partition.term_to_append(any_term, needs_isr)?;
@@ -113,6 +121,8 @@ impl<'p> Mirrored<'p> {
         let topic = self
             .read_only_topic()
             .filter(|topic| topic.state() == TopicState::Stopping && !self.has_local_transaction(topic));
+        // This fails with `NotLeader` unless the topic is `Stopping`, which means that its switch has begun, and has no
+        // local transaction. After an earlier attempt, the mirrored records end where the local batches start.
         let local_start = self.start_of_local_batches(&topic.ok_or(AppendError::NotLeader)?)?;
         let common_end = local_start.unwrap_or_else(|| partition.log_end());
 
@@ -124,7 +134,10 @@ impl<'p> Mirrored<'p> {
         debug_assert!(common_end <= end);
         drop(gate);
 
+        // This lets the followers fetch the markers, also those of an attempt that has failed halfway. The argument
+        // would count the woken fetches, which no caller waits for here.
         partition.log_has_grown(&Precedence::default());
+        // `awaits_disk` says whether the markers must be fsynced before they count as acknowledged.
         let needs_disk = partition.awaits_disk(needs_isr, partition.context.clock.now_ms());
         written.map(|()| (common_end, Unacknowledged { term, end, needs_isr, needs_disk }))
     }
@@ -192,6 +205,7 @@ impl<'p> Mirrored<'p> {
             let marker = EndTransactionMarker { committed: false, coordinator_epoch };
             let bytes = BatchBuilder::end_transaction(id, epoch, partition.context.clock.now_ms(), marker).build()?;
             let batch = ValidatedBatch::trusted(&bytes)?;
+            // With `Origin::Replication`, the log does not check the marker against its producer state.
             partition.log.append(Append { batch, leader_epoch, origin: Origin::Replication, guard: None })?;
         }
         Ok(())

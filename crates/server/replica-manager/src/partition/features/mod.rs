@@ -3,7 +3,9 @@
 //!
 //! A feature's state is a plain type: `DisklessState`, `MirrorState` and [`Tier`]. Its handle, such as [`Diskless`],
 //! joins that state with the log. The uploader and the mirror fetcher hold such handles. A replica without a feature
-//! pays one atomic load for it at each point.
+//! pays one atomic load for it at each point. A handle's `with` locks the state, and returns `None` for such a replica.
+//!
+//! The *write gate* is the lock on a replica's writes.
 
 mod diskless;
 mod mirrored;
@@ -35,13 +37,15 @@ pub(super) struct Features {
 
 /// Admit an append.
 impl Partition {
-    /// Rejects a batch for now, or counts it towards the next upload. The caller holds the write gate.
+    /// For a diskless topic, rejects a batch with a retriable error, or counts it towards the next upload. The caller
+    /// holds the write gate.
     #[inline]
     pub(super) fn admit_bytes(&self, bytes: usize) -> Result<(), AppendError> {
         Diskless::of(self).admit(bytes)
     }
 
-    /// Fails if only another cluster may change this log. A local transaction's marker can be an exception.
+    /// Fails if only another cluster may change this log. A transaction marker passes while a local transaction is
+    /// open.
     #[inline]
     pub fn check_writable(&self, is_marker: bool) -> Result<(), AppendError> {
         Mirrored::of(self).check_writable(is_marker)
@@ -67,13 +71,15 @@ impl Partition {
 
 /// Change role. The caller holds the write gate, except where a method says otherwise.
 impl Partition {
-    /// Precedes a leader epoch. Returns the offset up to which followers may fetch, if that is limited.
+    /// Call it before a leader epoch begins. Returns the offset up to which followers may fetch, if that is limited.
     pub(super) fn before_leading(&self, epoch: LeaderEpoch, is_unclean: bool) -> Option<Offset> {
         Diskless::of(self).with(|state, log| Some(state.lead(epoch, is_unclean, log, self.log.size())))
     }
 
     /// Appends what must come before any other batch of this leader. Returns true if the log may have grown.
     pub(super) fn append_opening_batches(&self, epoch: LeaderEpoch) -> bool {
+        // A replica that missed the end of the mirroring can win an unclean election. It then appends the mirror's
+        // final markers, which abort the open transactions and clear the producer state.
         Mirrored::of(self).seal_if_missed(epoch)
     }
 
@@ -104,16 +110,19 @@ impl Partition {
         if self.log.is_tiered() {
             return Ok(Tiered::of(self).read(request, buffer)?);
         }
+        // An error that shows corruption also starts a repair.
         Ok(self.read_local(request.offset, request, buffer).inspect_err(|error| self.note_damage(error))?)
     }
 
     /// The first record that is not older than a timestamp, or with `None` the record with the highest timestamp.
+    /// A `Found` is its offset, timestamp and leader epoch. `work` limits the memory for decompressing batches.
     pub async fn search(
         &self,
         timestamp: Option<TimestampMs>,
         work: &WorkScheduler,
     ) -> Result<Option<Found>, ErrorCode> {
-        // The disk first: a segment that leaves it meanwhile is then searched in the store.
+        // The disk is searched first, so a segment that is evicted from it meanwhile is still found in the object
+        // store.
         let local = match timestamp {
             Some(timestamp) => self.offset_for_timestamp(timestamp, work)?,
             None => self.newest_timestamp(work)?,
@@ -122,6 +131,8 @@ impl Partition {
         if !self.is_remote(self.log_start()) {
             return Ok(local);
         }
+        // This searches the store, and chooses between that result and `local`. `remote_reads` fails on a broker
+        // without a store.
         Tiered::of(self).remote_reads()?.search(self, timestamp, local).await
     }
 }

@@ -32,8 +32,9 @@ pub struct Uploads {
     pub is_urgent: AtomicBool,
     /// The bytes for the next object.
     pub waiting_bytes: AtomicUsize,
+    /// The size at which a WAL object is full.
     pub object_bytes: AtomicUsize,
-    /// Appended since the route of mode `auto` was chosen.
+    /// The bytes appended since mode `auto` last chose between direct replication and the bucket.
     pub recent_bytes: AtomicUsize,
     pub appended: Notify,
     /// Partitions in mode `auto` replicate through the bucket now.
@@ -48,18 +49,21 @@ pub struct Uploads {
     /// A partition has become diskless, and the metadata backup must say so.
     pub needs_backup: Notify,
     pub log_start_moved: Notify,
-    /// The bucket has an object that no receipt covers.
+    /// The bucket has an object that no receipt covers. A receipt is an object in which a broker records its uploads,
+    /// so that a restore notices a missing one.
     pub stored: Notify,
     /// The entries for the next receipt. The partitions may have other leaders by then.
     pub stored_logs: Mutex<BTreeMap<Key, StoredLog>>,
-    /// At most one for each partition.
+    /// The callers that wait in `log_starts_backed_up`, at most one for each partition.
     pub awaiting_marks: Mutex<Vec<oneshot::Sender<()>>>,
     /// Written while an object's sections are released, so that one response refers to all of them.
     pub releasing: RwLock<()>,
 }
 
 impl Uploads {
-    /// Wakes the uploader when these bytes fill an object, and the choice of a route when they end an idle time.
+    /// Counts appended bytes, and wakes the uploader if they fill a WAL object, which carries the new records of
+    /// several partitions to the object store. If they end an idle time, it also wakes the task that chooses whether
+    /// partitions in mode `auto` replicate directly or through the store. That task resets `recent_bytes`.
     pub(super) fn count_appended(&self, bytes: usize) {
         let before = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         // Only the append that crosses the object size wakes the uploader.

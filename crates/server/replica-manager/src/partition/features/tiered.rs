@@ -49,7 +49,8 @@ pub struct Tier {
     pub rules: Mutex<TierRules>,
     /// The settings or the catalog have changed.
     pub changed: Notify,
-    /// The last chain, with the catalog's version and the log's truncation count for which it holds.
+    /// The last chain, which is the selection of remote segments that forms this log, with the catalog's version and
+    /// the log's truncation count for which it holds.
     pub chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
     /// A local offset whose remote segment is missing or corrupt.
     pub unreadable: Mutex<Option<Offset>>,
@@ -65,7 +66,7 @@ pub struct Tier {
     pub upload_request: Mutex<Option<(Offset, Instant)>>,
     /// An offset that is only in the store, and whose object is missing or corrupt.
     pub missing: Mutex<Option<Offset>>,
-    /// The claimed incarnation in which the catalog's segments were compared with the store.
+    /// The incarnation of the store's owner in which this replica last compared the catalog's segments with the store.
     pub checked_in: AtomicU64,
     /// The local start after the last deletion by local retention.
     pub expired_end: AtomicI64,
@@ -118,7 +119,7 @@ impl<'p> Tiered<'p> {
         PartitionId::new(self.0.topic_name(), self.0.topic_id(), self.0.number())
     }
 
-    /// The first call has a task started for the replica.
+    /// The replica's tiering state. The first call creates it, which starts a tiering task for the replica.
     pub fn state(self) -> &'p Tier {
         let is_new = !self.has_state();
         let tier = self.0.features.tier.get_or_init(Box::default);
@@ -140,7 +141,8 @@ impl<'p> Tiered<'p> {
         if was_tiered && !partition.log.is_tiered() {
             self.note_end_of_tiering();
         }
-        // The bucket has no log start offset while tiering is off, but may still have deleted records.
+        // While tiering is off, the log start offset is not recorded in the object store, which may still hold records
+        // that have been deleted since. So the leader wakes the backup task, which records that offset there.
         if !was_tiered && partition.log.is_tiered() && partition.is_leader() {
             partition.log_start_moved();
         }
@@ -149,26 +151,30 @@ impl<'p> Tiered<'p> {
         if rules.tiering == Tiering::Off && !self.has_state() {
             return;
         }
+        // `reads` is set only on a broker that has an object store.
         if partition.context.store.reads.get().is_none() {
             // Logged only for the first call, which creates the state.
             if !self.has_state() {
                 tracing::error!(%partition, "the topic has remote.storage.enable=true, but this broker has no object \
                     store: remote records are unavailable and local ones do not expire; set vltava.store.url");
             }
+            // This makes the health checks examine the partition.
             partition.note_alert();
         }
 
         *self.state().rules.lock() = rules;
+        // This wakes the replica's tiering task.
         self.state().changed.notify_one();
+        // This wakes the waiting fetches, because the log start offset may have changed with the tiering.
         partition.announce_log_start();
     }
 
-    /// The log now starts at its first segment, and the replicas' segments end at different offsets. If local retention
-    /// left that start, the leader deletes up to it too. A replica that skipped remote records is fetched again
-    /// instead.
+    /// Call it when tiering is turned off. The log then starts at its first local segment, which differs between the
+    /// replicas. If local retention left that start, it is recorded as a deletion, so that the leader deletes up to it
+    /// too. A replica that skipped remote records is fetched again instead.
     fn note_end_of_tiering(self) {
         let offset = self.0.log_start();
-        // The leader of a compacted topic has the only values of many keys there.
+        // A compacted topic is exempt, because its leader has the only values of many keys below that offset.
         if offset > 0 && !self.0.log.options().compact && self.state().expired_end.load(Ordering::Relaxed) == offset {
             // Replicas compare their recorded deletions, so the leader adopts this one.
             self.0.log.record_deletion(Deletion { offset, epoch: self.0.log.latest_epoch().unwrap_or(NO_EPOCH) });
@@ -203,7 +209,8 @@ impl<'p> Tiered<'p> {
         }
         if !self.is_remote(offset) {
             let read = self.0.read_local(offset, request, buffer);
-            // The segment may have left the disk during the read. That wakes the waiters.
+            // The segment may have left the disk during the read, whose result is then dropped. Such a move wakes the
+            // waiters, which read again. `note_damage` starts a repair if an error means corruption.
             if !self.is_remote(offset) {
                 return read.inspect_err(|error| self.0.note_damage(error)).map_err(|error| error.code());
             }
@@ -221,6 +228,7 @@ impl<'p> Tiered<'p> {
         let is_committed = request.isolation == Isolation::Committed;
         let readable_end = if is_committed { last_stable_offset } else { high_watermark };
         Read {
+            // `is_cut` says that more records follow, so that the fetch does not wait for a larger response.
             is_cut: bytes.is_some() && request.offset < readable_end,
             data: bytes.map(ReadData::Remote),
             high_watermark,
@@ -241,6 +249,7 @@ impl<'p> Tiered<'p> {
     ) -> Result<(), AppendError> {
         self.0.as_follower(epoch, || {
             let started = self.0.log.start_from(log_start, state);
+            // Also after an error, the directory's checkpoints must be lowered before the next append.
             self.0.note_truncation(directory);
             started
         })

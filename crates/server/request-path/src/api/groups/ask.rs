@@ -18,7 +18,8 @@ pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Aske
     context.node.broker().groups.ask(group_id, partitions, command)
 }
 
-/// Submits a command to the group's coordinator, and waits for the result.
+/// Submits a command to the group's coordinator, and waits for the result. An error code from the coordinator becomes
+/// `Err`, like a failure to submit.
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     let asked = start(context, group_id, command).inspect_err(|code| note_error(context, *code))?;
     match asked.answer().await {
@@ -31,9 +32,9 @@ pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<
     }
 }
 
-/// Reports such a client to the operator as incompatible.
-/// In Kafka 3, any broker serves OffsetCommit 0 and OffsetFetch 0 from ZooKeeper. Their clients therefore look for no
-/// coordinator, and some ignore the error.
+/// Reports a client as incompatible if it sends OffsetCommit 0 or OffsetFetch 0 to a broker that is not the
+/// coordinator. In Kafka 3, any broker serves these from ZooKeeper. Their clients therefore look for no coordinator,
+/// and some ignore the error.
 #[cold]
 fn note_error(context: &Context, code: ErrorCode) {
     let is_for_zookeeper = context.sent_version() == 0 && matches!(context.api(), Api::OffsetCommit | Api::OffsetFetch);

@@ -16,6 +16,8 @@ use crate::request::{Context, PendingChanges, partition_key};
 /// A group's committed offset. `None` also if this broker is not its coordinator.
 pub fn committed_offset(context: &Context, group_id: &str, topic: &str, partition: i32) -> Option<Offset> {
     let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS)?.partitions.len();
+    // `look_at` finds the group's partition of the offsets topic from the number of partitions. It reads that
+    // coordinator's state (the ledger) without submitting a command.
     context
         .node
         .broker()
@@ -63,23 +65,28 @@ fn begin_commit(
     }
     let committed = |topic: &str, partition: i32| committed_offset(context, group_id, topic, partition);
     let image = context.node.cluster.image();
+    // A request names its topics by id or by name, depending on its version.
     let named =
         |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |known| known.name.clone()), topic.offsets);
     let topics = Vec::from_iter(topics.map(named));
 
-    // A commit is routine if the connection has committed for this group before, does not look like a tool's, and moves
-    // no offset back.
+    // A routine commit is only added to an hourly sum for its user. A commit is routine if the connection has committed
+    // for this group before, and it moves no offset back. The connection must also not act for another user, nor have
+    // listed or described groups, as a tool does.
     let mut is_routine = context.is_routine(kind::GROUP, group_id);
     for (name, offsets) in &topics {
+        // `None` is less than any offset, so a partition without a committed offset does not move back.
         is_routine &= offsets.iter().all(|(partition, offset)| Some(*offset) >= committed(name, *partition));
     }
     if is_routine {
+        // A denied commit is not counted. `would_allow` only tests the permission, and the handler rejects the request.
         if context.would_allow(Operation::Read, Resource::group(group_id)) {
             context.count_routine(action::SET_OFFSETS, kind::GROUP, group_id);
         }
         return None;
     }
 
+    // This is `None` if another node records the request, or if the request comes from the cluster itself.
     let mut pending = context.begin_changes()?;
     for (index, (name, offsets)) in topics.into_iter().enumerate() {
         // The topic's index is the key by which `settle` finds the change. `None` means that the request has too many
@@ -90,6 +97,7 @@ fn begin_commit(
         change.topic = Some(name.to_string());
         for (partition, offset) in offsets {
             let before = committed(&name, partition).map(|offset| offset.to_string());
+            // `set_requested` records the partition even if its offset stays the same.
             change.set_requested(&partition_key(partition), before, Some(offset.to_string()));
         }
     }

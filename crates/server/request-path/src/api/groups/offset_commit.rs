@@ -51,6 +51,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
                 topic_indexes.push(topic_index);
                 commits.push(commit);
             }
+            // The topic's errors are in the response already.
             _ => {}
         }
     }
@@ -58,12 +59,15 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
         return OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
     }
 
+    // `transaction` is set only by TxnOffsetCommit, which uses the same command. `reports_missing_group` allows the
+    // error GROUP_ID_NOT_FOUND.
     let group_id = request.group_id.clone();
     let command = Command::CommitOffsets(CommitOffsets {
         group_id: request.group_id,
         generation: request.generation_id_or_member_epoch,
         member_id: request.member_id,
         instance_id: request.group_instance_id,
+        // -1 selects the broker's retention, and is also the value in versions that lack the field.
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         reports_missing_group: context.version() >= 9,
         transaction: None,
@@ -72,6 +76,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
     let answer = ask::ask(context, &group_id, command).await;
 
     for (index, topic_index) in topic_indexes.into_iter().enumerate() {
+        // The coordinator's results are in the order of `commits`.
         let outcome: HashMap<i32, ErrorCode> = match &answer {
             Ok(Answer::CommitOffsets(outcome)) => outcome
                 .get(index)
@@ -81,6 +86,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
             _ => HashMap::new(),
         };
         // An error of the whole command applies to all its partitions. Those that have failed a check keep their error.
+        // `UNEXPECTED` is for a missing result or one of the wrong type, which only a bug can cause.
         let otherwise = answer.as_ref().err().copied().unwrap_or(ask::UNEXPECTED);
         for partition in topics[topic_index].partitions.iter_mut().filter(|partition| partition.error_code == 0) {
             partition.error_code = outcome.get(&partition.partition_index).copied().unwrap_or(otherwise).code();
@@ -131,8 +137,8 @@ fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic)
             outcome.error_code = ErrorCode::UnknownTopicOrPartition.code();
             continue;
         }
-        // `epoch_to_commit` marks a commit without an epoch on a mirrored topic, so that it does not look like a copied
-        // one.
+        // On a mirrored topic, an offset without an epoch would look like one that the mirror has copied. So
+        // `epoch_to_commit` flags it as a member's commit or as an operator's reset.
         partitions.push(CommitPartition {
             partition: partition.partition_index,
             offset: partition.committed_offset,

@@ -18,12 +18,14 @@ const PRODUCE_SINCE: i16 = 10;
 const FETCH_SINCE: i16 = 12;
 const FETCH_ENDPOINTS_SINCE: i16 = 16;
 
-/// Adds the hints to the partitions whose leader has moved, and the leaders' addresses to the response.
+/// Adds the hints to the partitions whose leader has moved, and the leaders' addresses to the response. If the topic is
+/// gone, it replaces the error with `DELETED` instead.
 pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         for partition in topic.partition_responses.iter_mut().filter(|response| has_moved(response.error_code)) {
-            // The newest image includes the change that this broker is still applying, which may have caused the error.
+            // An image is a version of the cluster's metadata. The newest includes the change that this broker is still
+            // applying, which may have caused the error.
             let image = context.node.cluster.newest_image();
             // A response names its topics by id or by name, depending on its version.
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.name));
@@ -33,6 +35,7 @@ pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) 
                 partition.error_message = None;
                 *hint = Default::default();
             } else if context.version() >= PRODUCE_SINCE {
+                // The hint has what the local replica knows, and the image may know a later leader.
                 let local = (hint.leader_id, hint.leader_epoch);
                 (hint.leader_id, hint.leader_epoch) = newest(local, found, partition.index);
                 leaders.insert(hint.leader_id);

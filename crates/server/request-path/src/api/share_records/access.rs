@@ -33,8 +33,8 @@ impl From<ErrorCode> for Failure {
     }
 }
 
-/// Checks the feature, the ids and the permission for the group. Returns the key of the session.
-/// The key is the group id and the member id.
+/// Checks that share groups are enabled, that the ids are valid, and that the principal may read the group. Returns the
+/// group id and the member id, which together identify the share session.
 pub(super) fn member(context: &Context, group: Option<Str>, member: Option<Str>) -> Result<(Str, Str), Failure> {
     if context.node.cluster.image().feature_level(SHARE_VERSION) < 1 {
         return Err(Failure::new(ErrorCode::UnsupportedVersion, "share groups are disabled; upgrade share.version"));
@@ -80,7 +80,7 @@ impl LeaderHints {
         hint
     }
 
-    /// The id, host, port and rack of each.
+    /// The id, host, port and rack of each leader that `of` has returned.
     pub(super) fn endpoints(self, context: &Context) -> impl Iterator<Item = (NodeId, Str, i32, Option<Str>)> {
         self.0.into_iter().filter_map(|id| leader_hints::endpoint_of(context, id))
     }

@@ -18,7 +18,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first offset, last offset and types of each batch, by partition.
 pub(super) type Batches<'r> = BTreeMap<PartitionId, Vec<(Offset, Offset, &'r [i8])>>;
 
-/// A share partition, and the number of the write to wait for.
+/// A share partition that this broker leads, and the serial number of the write to the share coordinator that stores
+/// the acknowledgements.
 type Write = (Arc<LedPartition>, u64);
 
 /// Acknowledgements that are applied or rejected.
@@ -30,13 +31,13 @@ impl From<AcknowledgeError> for Failure {
     }
 }
 
-/// Applies the acknowledgements of the partitions that have some.
+/// Applies the acknowledgements to the partitions' state in memory. `Applied::failures` waits until they are stored.
 /// `may_renew` is the request's `IsRenewAck`, which allows acknowledgements that extend a lock.
 pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<'_>, may_renew: bool) -> Applied {
     let apply = |id: PartitionId, batches| -> Result<Write, Failure> {
         // Only the checks matter here: the client may read the partition, and this broker leads it.
         access::leader(context, id)?;
-        // This lists the client among the topic's readers, without any bytes.
+        // This lists the client among the topic's readers, without any bytes. `id.0` is the topic id.
         context.count_empty_fetch(id.0);
         let batches = Acknowledgements::new(batches, may_renew)?;
         let not_loaded = || {

@@ -20,9 +20,11 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
             return ShareAcknowledgeResponse { error_code: code.code(), error_message, ..Default::default() };
         }
     };
+    // This waits until the share coordinator has stored the acknowledgements, and returns the partitions that have
+    // failed.
     let mut failures = applied.failures(&context).await;
-    // The hints name the current leader of each partition that has moved. Their addresses follow at the end of the
-    // response.
+    // `hints.of` returns a partition's current leader if its error code says that it has moved, and remembers that
+    // broker. So `endpoints`, which lists the addresses of those brokers, must be called after all partitions.
     let mut hints = LeaderHints::default();
     let mut partition = |id: &PartitionId| {
         let Failure(code, error_message) = failures.remove(id).unwrap_or(Failure::NONE);
@@ -48,8 +50,8 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
     ShareAcknowledgeResponse { acquisition_lock_timeout_ms, responses, node_endpoints, ..Default::default() }
 }
 
-/// Returns the request's partitions, their acknowledgements and the lock duration.
-/// Applies the acknowledgements, without waiting for the share coordinator to store them.
+/// Applies the acknowledgements, without waiting for the share coordinator to store them. Returns the partitions that
+/// have some, the pending writes, and the lock duration.
 fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<PartitionId>, Applied, i32), Failure> {
     // This also checks the permission for the group. The key is the group id and the member id.
     let key = access::member(context, request.group_id, request.member_id)?;

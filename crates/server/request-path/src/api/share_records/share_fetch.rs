@@ -24,8 +24,9 @@ use super::acknowledgements::{self, Applied, Batches};
 use crate::api::records::fetch::{LONGEST_WAIT, MAX_REMOTE_BYTES, Slices};
 use crate::request::{Context, Outcome};
 
-/// A fetch waits this long for the share coordinator even if its `MaxWaitMs` is shorter. Otherwise a client that polls
-/// without waiting could always miss the leader's lease.
+/// A fetch waits this long for the share coordinator even if its `MaxWaitMs` is shorter. A leader delivers records only
+/// under a lease, which a write to the share coordinator renews. A client that polls without waiting could otherwise
+/// always miss it.
 const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
 
 /// The partitions of the response.
@@ -99,10 +100,11 @@ fn validate(request: &ShareFetchRequest, batches: &Batches<'_>) -> Result<(), Fa
 }
 
 /// Everything that happens before the first wait. It consumes the request, whose buffer a parked fetch must not hold.
-/// Returns the fetch, the applied acknowledgements, and the results that are known so far.
+/// Returns the fetch, the acknowledgements that are applied but not yet stored, and the results that are known so far.
 fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Applied, Results), Failure> {
     // This also checks the permission for the group. The key is the group id and the member id.
     let key = access::member(context, request.group_id.take(), request.member_id.take())?;
+    // The acknowledgements of each partition that the request names, by topic id and partition number.
     let mut batches = Batches::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -120,7 +122,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         let message = "the broker has reached group.share.max.share.sessions or vltava.share.memory.bytes";
         Failure::new(ErrorCode::ShareSessionLimitReached, message)
     };
-    // Epoch 0 opens a session, which ends at the latest with this connection.
+    // Epoch 0 opens a session, which ends at the latest with this connection. `FINAL_EPOCH` (-1) closes one.
     let session = match epoch {
         0 => broker.share_partitions.open_session(&key, context.session.share_sessions()).ok_or_else(full)?,
         _ => broker.share_partitions.continue_session(&key, epoch)?,
@@ -144,6 +146,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     if epoch == ShareSession::FINAL_EPOCH || request.max_records <= 0 {
         ids.clear();
     }
+    // This counts the fetch in the metrics of each partition's topic.
     for id in ids.iter() {
         broker.share_partitions.count(id.0, |counts| &counts.fetches);
     }
@@ -153,6 +156,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     let mut sources = Vec::new();
     ids.rotate_left(rotation);
     for id in ids {
+        // `leader` fails unless the client may read the topic and this broker leads the partition.
         match access::leader(context, id).and_then(|partition| session.attachment(&partition)) {
             Ok(attachment) => sources.push((id, attachment)),
             Err(code) => drop(results.insert(id, Err(code))),
@@ -165,6 +169,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         context.count_empty_fetch(topic);
     }
 
+    // `at_least_one` lets the first batch exceed `max_bytes`. The leader's lease must end after `arrived`.
     let limits = FetchLimits {
         max_records: request.max_records.into(),
         batch_size: request.batch_size.into(),
@@ -201,6 +206,7 @@ impl Fetch {
         let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
         let mut limits = self.limits;
         let mut now = tasks::now();
+        // The guard counts the fetch in the metrics of delayed requests.
         let _parked = delayed.hold();
         let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
         let began = now;
@@ -225,7 +231,8 @@ impl Fetch {
             // Skipping a long run of aborted batches wakes the fetch again and again, so it must yield to other tasks.
             tokio::task::coop::consume_budget().await;
             now = tasks::now();
-            // `arrived` is when the request arrived, or last woke up after it had found no records.
+            // A fetch gets records only if the lease ends after `arrived`. That time stays while a partition is
+            // pending, so that the awaited renewal covers the fetch.
             if pass == Pass::Nothing {
                 limits.arrived = context.node.clock.monotonic();
             }
@@ -309,7 +316,9 @@ fn respond(
             topic.counts().bytes_out.add(records.len() as u64);
             // The first call counts the bytes for the client, and the second for the partition.
             context.count_fetched(&topic, records.len() as u64);
-            context.count_served(&topic, [(id.1, records.len())].into_iter());
+            // A share consumer always reads from the leader.
+            let no_rack = "";
+            context.count_served(&topic, [(id.1, records.len())].into_iter(), no_rack);
         }
 
         let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);

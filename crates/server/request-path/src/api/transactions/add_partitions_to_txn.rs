@@ -80,7 +80,7 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
         true => ErrorCode::TopicAuthorizationFailed,
         false => exists(context, topic, number),
     };
-    // The partitions are added all or not at all.
+    // The partitions are added all or not at all. `is_none` tests for the error code NONE.
     if asked.topics.iter().any(|(name, numbers)| numbers.iter().any(|&number| !check(name, number).is_none())) {
         return results(&asked.topics, |topic, number| match check(topic, number) {
             ErrorCode::None => ErrorCode::OperationNotAttempted,
@@ -97,16 +97,18 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     let command = match asked.verify_only {
         true => Command::VerifyPartitions(VerifyPartitions { transactional_id, producer, partitions }),
         false => {
-            // This is the client's version of transactions. A broker adds partitions only for clients that use version
-            // 2.
+            // This is the client's `transaction.version` (KIP-890). A client that adds partitions itself uses the old
+            // protocol, and a broker adds them only for clients that use version 2.
             let client_version = if from_client { 0 } else { 2 };
             Command::AddPartitions(AddPartitions { transactional_id, producer, client_version, partitions })
         }
     };
 
+    // `ask` submits the command to the coordinator of this transactional id, and waits for its result.
     match ask::ask(&context.node, id, command).await {
         Ok(Answer::Verified(verified)) => results(&asked.topics, |topic, number| {
             let found = verified.iter().find(|result| result.topic.as_str() == topic && result.partition == number);
+            // A partition without a result would be a bug in the coordinator, and gets UNKNOWN_SERVER_ERROR.
             found.map_or(ask::UNEXPECTED, |found| found.error)
         }),
         // The coordinator has added all partitions.
@@ -117,7 +119,7 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
 }
 
 /// Returns true if the client may write to this topic in a transaction. `partitions` is the number that the request
-/// names.
+/// names, which is the count for the audit log.
 fn may_write(context: &Context, topic: &str, partitions: usize) -> bool {
     !is_internal(topic) && context.allows_partitions(Operation::Write, topic, partitions)
 }

@@ -4,11 +4,11 @@ use broker_state::node::Node;
 use transactions::{Answer, Command, Producer};
 use types::{ErrorCode, TRANSACTION_STATE};
 
-/// Submits a command to the coordinator of a transactional id, and waits for the result. The coordinator handles it
-/// before the first wait.
-/// A result that is only an error code becomes `Err`.
+/// Submits a command to the coordinator of a transactional id, and waits for the result. The coordinator handles the
+/// command before this function first yields. A result that is only an error code becomes `Err`.
 pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Result<Answer, ErrorCode> {
-    // The partition count maps the id to its coordinator. It is `None` while the topic does not exist.
+    // The partition count maps the id to its coordinator. It is `None` while the topic does not exist, which fails
+    // with COORDINATOR_NOT_AVAILABLE.
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map(|topic| topic.partitions.len());
     match node.broker().transactions.ask(transactional_id, partitions, command)?.answer().await {
         Answer::Done(code) if !code.is_none() => Err(code),
@@ -16,9 +16,9 @@ pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Resul
     }
 }
 
-/// Submits a command that may need an unused producer id.
-/// `command` builds it without one first, and again with one if the coordinator needs it. Returns the producer's id and
-/// epoch.
+/// Submits a command that may need an unused producer id, as for a new transactional id or when the epochs of a
+/// producer id are exhausted. `command` builds it without one first, so that no id is wasted, and again with one if the
+/// coordinator needs it. Returns the producer's id and epoch.
 pub async fn ask_producer(
     node: &Node,
     transactional_id: &str,
@@ -36,8 +36,8 @@ pub async fn ask_producer(
     }
 }
 
-/// PRODUCER_FENCED is newer than these APIs. Older versions get INVALID_PRODUCER_EPOCH, which their clients handle in
-/// the same way.
+/// PRODUCER_FENCED is newer than these APIs, and `since` is the API's first version that has it. Older versions get
+/// INVALID_PRODUCER_EPOCH, which their clients handle in the same way.
 pub fn known_since(code: ErrorCode, version: i16, since: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if version < since => ErrorCode::InvalidProducerEpoch,

@@ -2,8 +2,9 @@
 //!
 //! Behaviour: the response is sent when the decision is durable, and the markers are written afterwards. Version notes:
 //! 2+ PRODUCER_FENCED; 5+ the client uses version 2 of transactions: the epoch is bumped, and the response has the
-//! producer id and epoch for the next transaction. A commit with a diskless topic in mode `never` also waits for its
-//! markers, because a restore would abort it without them.
+//! producer id and epoch for the next transaction. A commit with a diskless topic that has
+//! `vltava.diskless.direct=never` also waits for its markers, because a restore from the object store would abort it
+//! without them.
 //! Authorization: Write on the transactional id.
 
 use std::time::Duration;
@@ -22,17 +23,18 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
     // AddOffsetsToTxn gives a librdkafka connection a short idle timeout, because that client can hang before EndTxn.
-    // This ends it.
+    // EndTxn has arrived, so the usual timeout applies again.
     context.session.set_may_hang(false);
     let version = context.version();
     let result = if context.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-        // The coordinator may need an unused producer id. It then gets the command again, with one.
+        // If the epoch is bumped but has reached its maximum, the coordinator needs an unused producer id.
+        // `ask_producer` submits the command without one, and again with one if the coordinator requests it.
         let command = |fresh_producer_id| {
             Command::End(EndTransaction {
                 transactional_id: request.transactional_id.clone(),
                 producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
                 committed: request.committed,
-                // This is the client's version of transactions, not that of the request.
+                // This is the client's `transaction.version`. From 2 on, each transaction bumps the epoch.
                 client_version: if version >= 5 { 2 } else { 0 },
                 fresh_producer_id,
             })
@@ -62,6 +64,7 @@ pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnRe
 async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), ErrorCode> {
     // Without the write-ahead log in the object store, no topic is diskless.
     let Some(wal) = &node.broker().wal else { return Ok(()) };
+    // The number of partitions maps the transactional id to its coordinator.
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map_or(1, |topic| topic.partitions.len());
     let deadline = tasks::now() + MARKER_TIMEOUT;
     loop {

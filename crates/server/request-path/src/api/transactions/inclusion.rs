@@ -61,6 +61,7 @@ pub(crate) enum Included {
 
 impl Included {
     /// The error code of one partition. `ErrorCode::None` means that the transaction includes it.
+    /// A partition that the coordinator has left out gets UNKNOWN_SERVER_ERROR.
     pub(crate) fn code(&self, topic: &str, partition: i32) -> ErrorCode {
         match self {
             Included::All(code) => *code,
@@ -130,12 +131,14 @@ async fn ask_local(
         ),
         // The coordinator has added all partitions. An error code would have arrived as `Err`.
         Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
+        // Only a bug gives a result of another type, so this is UNKNOWN_SERVER_ERROR.
         Ok(_) => Included::All(ask::UNEXPECTED),
         Err(code) => Included::All(for_producer(code, inclusion)),
     }
 }
 
-/// Sends AddPartitionsToTxn to the coordinator on the broker `leader`.
+/// Sends AddPartitionsToTxn to the coordinator on the broker `leader`. With `verify_only`, that only checks that the
+/// transaction has the partitions.
 async fn ask_remote(
     node: &Node,
     leader: NodeId,
@@ -158,6 +161,7 @@ async fn ask_remote(
         ..Default::default()
     };
     let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
+    // Without a response, the producer gets an error that makes it retry.
     let Ok(response) = node.broker().coordinators.ask(leader, &request).await else {
         return Included::All(ErrorCode::CoordinatorNotAvailable);
     };

@@ -60,8 +60,9 @@ async fn authorize_and_commit(context: &Context, mut request: TxnOffsetCommitReq
     let outcome = match topics.is_empty() {
         true => Ok(Codes::new()),
         false => commit(context, &request, topics).await,
-        // A partition that was rejected here keeps its own error. The others get the coordinator's result.
     };
+    // A partition that was rejected here keeps its own error. The others get the coordinator's result. `UNEXPECTED` is
+    // UNKNOWN_SERVER_ERROR, for a result that only a bug can cause.
     respond(context, &request, |topic, number| {
         let among = |codes: &Codes| codes.get(topic)?.get(&number).copied();
         match (among(&rejected), &outcome) {
@@ -80,7 +81,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
     for asked in &mut request.topics {
         if context.version() >= TOPIC_IDS_SINCE {
             let Some(topic) = image.topic_by_id(asked.topic_id) else {
-                // All unknown ids keep the empty name.
+                // The topic's name stays empty, so `respond` looks its errors up under that name.
                 let codes =
                     asked.partitions.iter().map(|partition| (partition.partition_index, ErrorCode::UnknownTopicId));
                 rejected.entry(Str::EMPTY).or_default().extend(codes);
@@ -104,8 +105,10 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
                 rejected.insert(number, code);
                 continue;
             }
-            // On a mirrored topic, a missing epoch is stored as a flag, so that the offset does not look like a copied
-            // one.
+            // On a topic that is mirrored from another cluster, an offset without a leader epoch would look like one
+            // that the mirror has copied. So `epoch_to_commit` replaces a missing epoch by a flag: a member's commit,
+            // or an operator's reset. A transactional commit always counts as a member's, whatever the request's
+            // generation.
             let is_member = true;
             partitions.push(CommitPartition {
                 partition: number,

@@ -25,9 +25,11 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
     // `would_allow` logs no denial, which suits the first check because the second permission suffices too.
     let allowed = context.would_allow(Operation::Alter, Resource::CLUSTER)
         || context.allows(Operation::ClusterAction, Resource::CLUSTER);
-    // An administrator's markers go into the history of changes, with the error codes that `settle` adds below.
+    // An administrator's markers go into the history, the cluster's record of administrative changes, with the error
+    // codes that `settle` adds below. `pending` is `None` for a coordinator's request, and if the history is off.
     let pending = marker_changes::begin(&context, &request);
     let deadline = context.node.deadline_in(TIMEOUT_MS);
+    // All markers are appended before the first wait, so that their replication and fsyncs overlap.
     let begun: Vec<(Asked, Begun)> = request.markers.into_iter().map(|asked| begin(&context, asked, allowed)).collect();
     let mut markers = Vec::with_capacity(begun.len());
     for (asked, begun) in begun {

@@ -36,7 +36,10 @@ fn without(replicas: &[NodeId], others: &[NodeId]) -> BTreeSet<NodeId> {
 
 fn broken_by_end(old: &PartitionRegistration, new: &PartitionRegistration) -> Option<&'static str> {
     let has_ended = old.balancer_reason.is_some() && !new.is_reassigning();
-    let is_complete = new.replicas.iter().all(|id| new.isr.contains(id));
+    let absent = without(&new.replicas, &new.isr);
+    let lacks_only_old_replicas =
+        absent.iter().all(|id| old.replicas.contains(id) && !old.adding_replicas.contains(id));
+    let is_complete = absent.is_empty() || (lacks_only_old_replicas && new.isr.len() >= 2);
     let is_cancelled = without(&new.replicas, &[]) == without(&old.replicas, &old.adding_replicas);
     (has_ended && !is_complete && !is_cancelled).then_some("B2")
 }

@@ -25,7 +25,7 @@
 //! | P13 | a leader acknowledges nothing on its own 250 ms after it was cut off or replaced, or after a pause in which it was replaced |
 //! | P14 | without faults all members of the ISR have the same log start offset and the same records |
 //! | B1 | a move of the balancer keeps the replication factor, and its mark ends with it |
-//! | B2 | it ends with all replicas in the ISR, or with those that the partition had before |
+//! | B2 | it ends with all replicas in the ISR, with the new ones in an ISR of at least two, or with the replicas that the partition had before |
 //! | B3 | none starts while the balancer is off, without a leader, or in place of another client's |
 //! | B4 | none reduces a partition's racks |
 //! | B5 | none adds a replica on a broker that is down, cordoned or drained |

@@ -158,7 +158,8 @@ impl Run<'_> {
     /// end.
     fn execute(mut self, replicated: Option<Offset>) -> Result<Cleaned, EarlyExit> {
         let state = self.log.state.load();
-        // Without its index entry, an aborted record would permanently replace the committed records of its key.
+        // This repairs each transaction index that fails its checksum. Without its entry there, an aborted record would
+        // permanently replace the committed records of its key.
         for segment in state.segments.iter() {
             if !segment.aborted_match_checksum()? {
                 self.log.restore_txn_index(segment.base_offset)?;
@@ -206,7 +207,8 @@ impl Run<'_> {
                 rules.keeps_from = 0;
                 rules.has_skipped = true;
                 // The cleaner's checkpoint does not advance, so a later truncation cannot use it to find the records
-                // that have superseded older ones. Record that range in the gap limits instead.
+                // that have superseded older ones. Record that range in the gap limits instead: the log may have gaps
+                // below `known`.
                 self.log.allow_gaps(GapLimits { known: end, inherited: 0 })?;
                 clean_end = self.cleanable.first_dirty;
             }
@@ -258,12 +260,15 @@ impl Run<'_> {
 
     /// Maps each key in the dirty range to its last offset, until the map is full.
     fn fill_map(&mut self, state: &LogState) -> Result<OffsetMap, EarlyExit> {
+        // The log is already clean below `first_dirty`, and the run ends at `first_uncleanable`, a segment boundary.
         let start = self.cleanable.first_dirty;
         let end = self.cleanable.first_uncleanable;
         let CleanerOptions { dedupe_bytes, load_factor, .. } = *self.options;
+        // The random bytes are the secret of the map's hash function.
         let mut map = OffsetMap::new(runtime::random_bytes(), dedupe_bytes, load_factor, start..end);
         let mut transactions = SeenTransactions::new(aborted(state, start)?);
 
+        // `floor` is the index of the segment with this offset, or `None` if the offset is before the first one.
         let first = state.floor(start).unwrap_or(0);
         for index in first..state.segments.len() {
             let segment = &state.segments[index];
@@ -416,7 +421,9 @@ impl Run<'_> {
         Ok(Group::Clean)
     }
 
-    /// Reads the whole group even if the copy does not fit, because the markers in later groups depend on its batches.
+    /// Copies the records of `group` that `rules` retain to `output`. It reads the whole group even if the copy does
+    /// not fit on the disk, because `transactions` must see every batch: a marker in a later group is needed while its
+    /// transaction still has batches.
     fn copy_group(
         &mut self,
         group: &[Arc<Segment>],
@@ -447,7 +454,8 @@ impl Run<'_> {
                 let upgraded = upgrade(&batch)?;
                 let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
                 self.stats.records_read += current.count().max(0) as u64;
-                // An untouched batch keeps its stored bytes, even in an old format.
+                // An untouched batch keeps its stored bytes, even in an old format. For a rewritten one, `apply` leaves
+                // the new bytes in `scratch.output`, and returns the number of its records.
                 let kept: &[u8] = match rules.apply(&current, transactions, &mut scratch)? {
                     Kept::Untouched => {
                         self.stats.records_written += current.count().max(0) as u64;
@@ -523,6 +531,7 @@ pub(super) fn map_keys(
 }
 
 /// Checks the offsets and the CRC. A corrupt batch must not be copied, and must not supersede an intact record.
+/// `offsets` is the range that the batch must lie in, and its start moves past the batch.
 fn check(
     segment: &Segment,
     position: u64,

@@ -43,9 +43,9 @@ pub(super) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Creates a map with as many slots as fit in `bytes`, but no more than the dirty range needs. It accepts keys up
-    /// to the load factor.
-    /// The dirty range holds the offsets that no compaction run has cleaned yet.
+    /// Creates a map with as many slots as fit in `bytes`, but no more than the dirty range needs. That range has the
+    /// offsets that no compaction run has cleaned yet. The map accepts keys up to the load factor. `secret` is the key
+    /// of the hash function.
     pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, dirty: Range<Offset>) -> OffsetMap {
         let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_DIVISOR);
 
@@ -126,6 +126,7 @@ impl OffsetMap {
         let stored_offset = probe.offset as u64 + 1;
         let mut index = self.home_slot(probe.hash);
 
+        // `max_count` leaves at least one slot empty, so the search ends.
         loop {
             let entry = &mut self.entries[index];
             if entry[2] == 0 {
@@ -136,8 +137,9 @@ impl OffsetMap {
                 self.count += 1;
                 return true;
             }
+            // The map stores no keys. Two keys count as equal if their 128-bit hashes are.
             if entry[0] == high && entry[1] == low {
-                // The key's previous record is superseded, and the bitmap saves a lookup of it later.
+                // The key's previous record is superseded. The bitmap lets the cleaner drop it without a lookup.
                 if entry[2] < stored_offset {
                     self.superseded.insert((entry[2] - 1) as Offset);
                 }

@@ -46,9 +46,23 @@ impl Cleanable {
 
 impl Log {
     /// Returns the cleanable range, or `None` if compaction is off or the log is empty. `cleaned_to` is the offset at
-    /// which the last run ended.
+    /// which the last run ended, and `Log::cleaned_end` reports it to the followers from now on.
     /// A record is dirty until a compaction run has cleaned it.
     pub fn cleanable(
+        &self,
+        cleaned_to: Option<Offset>,
+        now_ms: TimestampMs,
+    ) -> Result<Option<Cleanable>, StorageError> {
+        let Some(cleanable) = self.cleanable_after(cleaned_to, now_ms)? else { return Ok(None) };
+        // 0 means that nothing is known to be compacted.
+        let cleaned_end = cleaned_to.filter(|_| !cleanable.is_reset).unwrap_or(0);
+        self.purged.cleaned_end.store(cleaned_end, Ordering::Relaxed);
+        Ok(Some(cleanable))
+    }
+
+    /// The range that would be cleanable if the last run had ended at `cleaned_to`. It changes nothing. `None` if
+    /// compaction is off, if the log has no segment, or if the object store has none of a tiered log's local segments.
+    pub fn cleanable_after(
         &self,
         cleaned_to: Option<Offset>,
         now_ms: TimestampMs,
@@ -64,8 +78,6 @@ impl Log {
 
         let is_in_log = |offset: &Offset| (start..=state.end.offset).contains(offset);
         let valid_cleaned_to = cleaned_to.filter(is_in_log);
-        // Publish the end of the last run for `Log::cleaned_end`. 0 means that nothing is known to be compacted.
-        self.purged.cleaned_end.store(valid_cleaned_to.unwrap_or(0), Ordering::Relaxed);
         let first_dirty = valid_cleaned_to.unwrap_or(start);
         let dirty = dirty_segments(&state, first_dirty);
 
@@ -74,9 +86,10 @@ impl Log {
         if let Some(too_recent) = first_within_min_lag(dirty, &options, now_ms)? {
             run_end = run_end.min(too_recent);
         }
+        // If one of these limits is below the first dirty offset, nothing is cleanable, and the range is empty.
         let run_end = run_end.max(first_dirty);
-        // A run ends where a segment begins.
-        // `floor` gives the index of the segment that contains the offset.
+        // A run cleans whole segments, so its end is rounded down. `floor` gives the index of the segment that contains
+        // the offset.
         let first_uncleanable = state.floor(run_end).map_or(state.log_start, |index| state.segments[index].base_offset);
 
         // The total size of the segments from the one that contains `low` up to the last one that starts below `high`.
@@ -85,6 +98,7 @@ impl Log {
             let within = range.filter(|&index| state.segments[index].base_offset < high);
             within.map(|index| state.size_of(index)).sum()
         };
+        // The rounding can put `first_uncleanable` below `first_dirty`. The dirty size is then 0.
         let dirty_start = first_dirty.min(first_uncleanable);
         Ok(Some(Cleanable {
             first_dirty,

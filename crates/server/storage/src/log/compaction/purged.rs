@@ -1,8 +1,10 @@
 //! `vltava-purged-offset`: the offset below which compaction has removed tombstones or transaction markers.
 //!
 //! A follower whose log ends below its leader's purged offset may keep a deleted value, because it can no longer fetch
-//! the tombstone. The file has one line with the offset and a leader epoch. A copied log adds a third field: the offset
-//! up to which its sources were compacted. Apache Kafka ignores the file.
+//! the tombstone. The file has one line with the offset and a leader epoch. Apache Kafka ignores the file.
+//!
+//! A *copy* is a log that a replica has started empty and fetches from a compacted leader. It adds a third field: the
+//! offset up to which the leaders from which it has fetched were compacted.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -26,7 +28,6 @@ pub struct Purged {
 
 impl Purged {
     /// The state of a log that is not a copy.
-    /// A copy is a log that a replica has started empty and fetches from a compacted leader.
     pub fn own(offset: Offset) -> Purged {
         Purged { offset, copied_in: NO_EPOCH, cleaned: 0 }
     }
@@ -78,7 +79,7 @@ impl Log {
         self.purged.cleaned_end.load(Ordering::Relaxed)
     }
 
-    /// The purged offset and its origin.
+    /// The content of the file, which is read at the first call and then cached.
     pub fn purged(&self) -> Result<Purged, StorageError> {
         let mut content = self.purged.content.lock();
         if let Some(purged) = *content {
@@ -91,6 +92,7 @@ impl Log {
             // `closed_end`, the base offset of the active segment.
             Some(bytes) => Purged::decode(&bytes).unwrap_or(Purged::own(self.closed_end().min(self.high_watermark()))),
         };
+        // `purged_offset` reads this copy without the lock.
         self.purged.offset.store(purged.offset, Ordering::SeqCst);
         Ok(*content.insert(purged))
     }

@@ -8,8 +8,11 @@
 //! ```
 //!
 //! While any of the files still ends in `.cleaned`, startup discards all of them. Kafka uses the same steps, so either
-//! broker can complete a replacement that the other began. Obsolete unsynced-segment markers (`unsynced_markers`) are
-//! removed with the old segments.
+//! broker can complete a replacement that the other began.
+//!
+//! Two kinds of file are Vltava's own. `vltava-run` in each log directory lists the segments of each log with their
+//! lengths, so that startup can detect a missing or truncated file. An *unsynced marker* at a segment boundary says
+//! that the segment before it may not be fsynced yet.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,6 +33,7 @@ impl Log {
         finished: FinishedSegment,
     ) -> Result<Option<Removal>, StorageError> {
         let mut writer = self.writer.lock();
+        // This opens the log if it is idle, and writes its queued appends.
         let open = match self.opened(&mut writer) {
             Ok(open) => open,
             // The new segment's files are removed together with the deleted log's directory.
@@ -46,6 +50,7 @@ impl Log {
             return Ok(None);
         };
 
+        // `index_of` has checked that a further segment follows.
         let next_base_offset = state.segments[first + old.len()].base_offset;
         // The log directory's journal (a write-ahead log) may have batches of the old segments. Withdraw them, so that
         // a replay after a crash cannot write them into the new segment.
@@ -54,8 +59,9 @@ impl Log {
             finished.remove(&self.dir)?;
             return Err(error);
         }
-        // `vltava-run` lists each segment's length, so that startup can detect a truncated file. It will record the new
-        // length, so a power failure must not restore the shorter file.
+        // If the new segment is longer than the old one of the same name, its rename must be durable before
+        // `vltava-run` records the new length. Otherwise a power failure could restore the shorter file, which would
+        // look truncated.
         if finished.size > old[0].size() {
             self.dir.sync_directory()?;
         }
@@ -63,14 +69,14 @@ impl Log {
         // Rename the old files to `.deleted`, and collect their paths for the removal.
         let mut paths = Vec::new();
         for (index, segment) in old.iter().enumerate() {
-            // The producer state at the group's base offset is unchanged.
+            // The producer snapshot at the first base offset stays valid, because the new segment starts there too.
             let keeps_snapshot = index == 0;
             paths.extend(segment.mark_deleted(keeps_snapshot)?.iter().map(|name| self.dir.file(name)));
             if !keeps_snapshot {
                 open.producers.snapshots.remove(&segment.base_offset);
             }
-            // The marker at a segment's end makes recovery treat a gap there as lost records, but the cleaned segment
-            // may leave such a gap. `fail` takes the log directory offline.
+            // An unsynced marker at a segment's end makes recovery treat a gap there as lost records, but the cleaned
+            // segment may leave such a gap. `fail` takes the log directory offline.
             let next = old.get(index + 1).map_or(next_base_offset, |next| next.base_offset);
             self.remove_unsynced_marker(next).inspect_err(|error| self.dir.health().fail(error))?;
         }
@@ -78,6 +84,7 @@ impl Log {
         self.complete_swap(&finished, &mut paths)?;
 
         let segment = Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size));
+        // Readers see the new list of segments from here on.
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();
             segments.splice(first..first + old.len(), [segment.clone()]);
@@ -101,6 +108,7 @@ impl Log {
     /// Gives the cleaned segment its final name. The old segments are already renamed, so this cannot be undone. If the
     /// disk is full, removes their files immediately and retries.
     fn complete_swap(&self, finished: &FinishedSegment, paths: &mut Vec<PathBuf>) -> Result<(), StorageError> {
+        // The final name has no further suffix after `.log`.
         let rename = || finished.rename(&self.dir, names::SWAP, "");
         let renamed = match rename() {
             Err(error) if error.is_full() => {

@@ -12,7 +12,8 @@ use crate::producers::LastRecords;
 
 /// The inputs that determine which records are retained.
 pub(super) struct Rules<'a> {
-    /// The last offset of each key in the dirty range, which is the part of the log that no run has cleaned yet.
+    /// The last offset of each key in the dirty range, which is the part of the log that no run has cleaned yet. If the
+    /// map fills up, it covers the range only up to its `latest` offset.
     pub map: &'a OffsetMap,
     /// By producer id: the offset of its last record, if it has one in its epoch, and that epoch.
     pub producers: &'a LastRecords,
@@ -21,9 +22,11 @@ pub(super) struct Rules<'a> {
     pub now_ms: TimestampMs,
     /// `delete.retention.ms`: how long tombstones and markers are retained after they become removable.
     pub delete_retention_ms: i64,
-    /// Tombstones and markers from this offset on are retained even after `delete.retention.ms`.
+    /// Tombstones and markers from this offset on are retained even after `delete.retention.ms`, because another
+    /// replica or the object store may still have the records that they delete.
     pub keeps_from: Offset,
-    /// An earlier segment still has its old values, so later tombstones must not get a delete horizon yet.
+    /// The run has skipped an earlier segment for lack of disk space. That segment still has its old values, so later
+    /// tombstones must not get a delete horizon yet.
     pub has_skipped: bool,
     /// The offset after the last tombstone or marker that has been removed.
     pub purged: Cell<Offset>,
@@ -55,7 +58,8 @@ pub(super) enum Kept {
 }
 
 impl Rules<'_> {
-    /// Filters a batch. A rewritten batch is left in `scratch.output`.
+    /// Filters a batch. A rewritten batch is left in `scratch.output`. Call it in offset order, because `transactions`
+    /// follows the batches to learn which transactions still have records.
     pub(super) fn apply(
         &self,
         batch: &BatchView<'_>,
@@ -63,7 +67,8 @@ impl Rules<'_> {
         scratch: &mut Scratch,
     ) -> Result<Kept, StorageError> {
         scratch.output.clear();
-        // `discardable` is true for an aborted batch, and for a marker whose transaction has no batches left.
+        // `discardable` is true for an aborted batch, and for a marker (the control batch that commits or aborts a
+        // transaction) whose transaction has no batches left.
         let discardable = transactions.observe(batch)?;
         // The delete horizon is the time from which the batch's tombstones or marker may be removed (KIP-534).
         let horizon = batch.delete_horizon_ms();
@@ -72,7 +77,8 @@ impl Rules<'_> {
             true => discardable && batch.count() > 0 && self.purges(batch.last_offset(), horizon),
             false => discardable,
         };
-        // A batch that is needed keeps its header even if it loses all records.
+        // A batch keeps its header even if it loses all records, if a producer's state must be recoverable from it, or
+        // if it is the last one of the run.
         let is_needed = self.is_last_of_producer(batch) || batch.next_offset() == self.first_uncleanable;
         if drops_all || batch.count() == 0 {
             return self.empty(batch, is_needed, &mut scratch.output);
@@ -81,6 +87,7 @@ impl Rules<'_> {
         // Decompress the records, and select those that stay.
         let Scratch { unpacked, probes, output, last, retained } = scratch;
         let records = unpacked.of(batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
+        // This is a bitmap of the offsets for which the map has seen a later record with the same key.
         let superseded = self.map.superseded();
         if batch.is_control() {
             // The marker stays, or the batch would have been emptied above.
@@ -91,7 +98,8 @@ impl Rules<'_> {
                 self.keeps(record, record.key.is_some() && !superseded.contains(record.offset), horizon)
             })?;
         } else {
-            // Look up all keys at once. `last` gets one result for each record that has a key.
+            // A probe is a key's hash with its record's offset. All are looked up at once, and `last` gets one result
+            // for each record that has a key.
             probes.clear();
             walk_keys(batch, records, |record, _| {
                 probes.extend(record.key.map(|key| self.map.probe(key, record.offset)));

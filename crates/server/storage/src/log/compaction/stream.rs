@@ -57,6 +57,7 @@ impl Log {
     ) -> Result<(StreamCleaner, CleanerPosition), StorageError> {
         let in_dirty = aborted.entries.iter().copied().filter(|entry| entry.last_offset >= dirty.start);
         let cleaner = StreamCleaner {
+            // The random bytes are the key of the map's hash function.
             map: OffsetMap::new(runtime::random_bytes(), options.dedupe_bytes, options.load_factor, dirty.clone()),
             is_full: false,
             mapped: SeenTransactions::new(in_dirty.collect()),
@@ -93,15 +94,18 @@ impl StreamCleaner {
         self.map.latest() + 1
     }
 
-    /// Returns the retained part of the next batches. The batch that ends at `segment_end` is always retained, if
-    /// necessary as an empty batch.
+    /// Returns the retained part of the next batches, which the caller passes in the order of their offsets. `position`
+    /// carries the state of their transactions from call to call. The batch that ends at `segment_end` is always
+    /// retained, if necessary as an empty batch, so that the segment does not end in a gap.
     pub fn filter(
         &self,
         batches: &[u8],
         segment_end: Offset,
         position: &mut CleanerPosition,
     ) -> Result<Vec<u8>, StorageError> {
-        // No segment is skipped here. `purged` and `last_kept` are outputs that only local compaction reads.
+        // `Rules` uses `first_uncleanable` to recognize that last batch. Tombstones and markers from `keeps_from` on
+        // are retained, whatever their age. `has_skipped` would mean that an earlier segment was left uncleaned, which
+        // does not happen here. `purged` and `last_kept` are outputs that only local compaction reads.
         let rules = Rules {
             map: &self.map,
             producers: &self.producers,
@@ -113,6 +117,7 @@ impl StreamCleaner {
             purged: 0.into(),
             last_kept: None.into(),
         };
+        // These are reusable buffers. `apply` leaves a rewritten batch in `scratch.output`.
         let mut scratch = Scratch::default();
         let mut output = Vec::new();
         for batch in Batches::stored(batches) {

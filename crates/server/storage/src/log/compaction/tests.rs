@@ -315,7 +315,10 @@ fn lag_and_dirty_ratio_decide_when_to_clean() {
     let due = at(2000);
     assert!(due.first_uncleanable > 0 && due.dirty_ratio() == 1.0 && due.is_due(0.9) && !due.is_due(1.0));
     assert!(at(12_000).overdue_ms > 0 && at(12_000).is_due(1.0), "a record exceeds the maximum compaction lag");
+    let supposed = fixture.log().cleanable_after(Some(due.first_uncleanable), 2000).unwrap().unwrap();
+    assert_eq!((supposed.dirty_bytes, fixture.log().cleaned_end()), (0, 0));
     let cleaned = fixture.log().cleanable(Some(due.first_uncleanable), 2000).unwrap().unwrap();
+    assert_eq!(fixture.log().cleaned_end(), due.first_uncleanable);
     assert_eq!((cleaned.dirty_bytes, cleaned.dirty_ratio()), (0, 0.0));
     let wrong = fixture.log().cleanable(Some(1000), 2000).unwrap().unwrap();
     assert!(wrong.is_reset && wrong.first_dirty == 0);

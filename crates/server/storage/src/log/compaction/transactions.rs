@@ -48,7 +48,8 @@ impl SeenTransactions {
         }
 
         if batch.is_control() {
-            // A reset marker makes the log clear its producer state after mirrored records, so it must stay too.
+            // A reset marker is an abort marker with a reserved producer id. It makes the log clear its producer state
+            // after records that were mirrored from another cluster, so it must stay too.
             let is_pinned = self.pinned.remove(&batch.producer_id()) || crate::producers::is_reset(batch.header());
             return Ok(self.observe_control(batch)? && !is_pinned);
         }
@@ -62,6 +63,7 @@ impl SeenTransactions {
             *seen = true;
             return Ok(true);
         }
+        // The transaction still has a batch, so its commit marker must stay.
         self.committed.insert(batch.producer_id());
         Ok(false)
     }

@@ -25,10 +25,10 @@ pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], 
     !closed.is_empty() && find_segments(dir, files).0.iter().any(is_added)
 }
 
-/// Truncates or removes closed segments until each ends with a whole batch and none overlap. Returns the offsets that
-/// are missing between them. `closed` has the segments of the last clean shutdown, if there was one; they take
-/// precedence over the others.
-/// `keep` stores a copy of a segment that may have records that no other one has.
+/// Truncates or removes the segments before the last one until each ends with a whole batch and none overlap. Returns
+/// the offsets that are missing between them. `closed` has the base offsets and lengths of the segments at the last
+/// clean shutdown, and is empty if there was none. Those segments take precedence over the others. `keep` stores a copy
+/// of a segment that may have records that no other one has. The recovery scan runs afterwards, and handles corruption.
 pub(super) fn join_segments(
     dir: &Arc<PartitionDirectory>,
     files: &[Entry],
@@ -38,7 +38,8 @@ pub(super) fn join_segments(
 ) -> Result<Vec<Range<Offset>>, StorageError> {
     let (mut segments, _) = find_segments(dir, files);
     let mut holes = Vec::new();
-    // The gap limits are the offsets below which compaction or another known cause may have left gaps.
+    // The gap limits are the offsets below which compaction or another known cause may have left gaps. A log that
+    // has not recorded them may have gaps anywhere.
     let limits = GapLimits::in_files(files).unwrap_or(GapLimits::UNRECORDED);
     let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_ok();
     // The most recent overlap check: the segment's base offset and the result.
@@ -52,6 +53,7 @@ pub(super) fn join_segments(
             dir.remove(&segment.name(names::TIME_INDEX))?;
         }
 
+        // `position` is the file position after the segment's whole batches, and `end` the offset after them.
         let (mut position, mut end) = whole_batches(segment, Offset::MAX)?;
         let is_incomplete = position < segment.size();
         if is_incomplete && intact_batches(dir, segment, position)?.is_some() {
@@ -73,6 +75,8 @@ pub(super) fn join_segments(
                 continue;
             }
 
+            // `Merged` means that compaction has merged the next segment into this one. `Unconfirmed` means that only
+            // one batch header indicates such a merge, and `Corrupt` that a corrupt batch causes the overlap.
             let overlap = match last_check {
                 // A leftover has nothing that the log needs, and two segments of one shutdown never overlap.
                 _ if !closed.is_empty() && !was_closed(next) => Overlap::Merged,
@@ -86,6 +90,7 @@ pub(super) fn join_segments(
                 index += 1;
                 continue;
             }
+            // With `closed`, the result also depends on the next segment, so it cannot be reused.
             if closed.is_empty() {
                 last_check = Some((segment.base_offset, overlap));
             }
@@ -109,7 +114,8 @@ pub(super) fn join_segments(
         }
 
         let missing = end.max(log_start)..next.base_offset;
-        // A segment that ends inside a batch has lost records, even if compaction could explain a gap there.
+        // A gap is a loss if the limits do not explain it. A segment that ends inside a batch has lost records in any
+        // case.
         if !missing.is_empty() && (is_incomplete || limits.judge(missing.end, log_start) == GapVerdict::Lost) {
             holes.push(missing);
         }

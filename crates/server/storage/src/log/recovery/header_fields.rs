@@ -15,7 +15,7 @@ impl Recovery<'_> {
     /// Returns true if the offsets just before this one may be absent.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> bool {
         // The gap limits are the offsets below which gaps are legitimate. A log that records none may have gaps
-        // anywhere.
+        // anywhere. A gap is `Lost` if it ends above both the limits and the log start offset.
         self.gap_limits.unwrap_or(GapLimits::UNRECORDED).judge(offset, self.hints.log_start) != GapVerdict::Lost
     }
 
@@ -39,9 +39,9 @@ impl Recovery<'_> {
         Ok(is_corrupt.then(|| format!("offsets {expected} to {} are missing, or the base offset is corrupt", base - 1)))
     }
 
-    /// Corrects one flipped bit in the base offset of a batch with a valid CRC, and returns true if it did. Where a log
-    /// has no gaps, the neighbouring batches determine the correct value. Truncating instead could lose acknowledged
-    /// records.
+    /// Corrects one flipped bit in the base offset of a batch with a valid CRC, and returns true if it did. The batch
+    /// is at `position` in `segment`, and `expected` is the offset after the previous batch. Where a log has no gaps,
+    /// the neighbouring batches determine the correct value. Truncating instead could lose acknowledged records.
     pub(super) fn restore_base_offset(
         &self,
         (segment, position): (&Segment, u64),
@@ -49,12 +49,14 @@ impl Recovery<'_> {
         expected: Offset,
     ) -> Result<bool, StorageError> {
         let found = header.base_offset();
-        // If a gap may start at `expected`, the higher offset that was found could be correct.
+        // A message of format 0 or 1 may store its last offset instead. If a gap may start at `expected`, a higher
+        // offset could be correct.
         if (found ^ expected).count_ones() != 1 || header.is_legacy() || self.allows_gap_before(expected + 1) {
             return Ok(false);
         }
 
-        // With the corrected offset, the batch must end exactly where the next batch or segment starts.
+        // With the corrected offset, the batch must end exactly where the next batch or segment starts. If neither
+        // follows, the previous batch alone decides.
         let end = expected + i64::from(header.last_offset_delta()) + 1;
         let next_batch = self.header_after(segment, position, header)?.map(|next| next.base_offset());
         let next_segment = self.segment_after(segment, position, header).map(|next| next.base_offset);
@@ -104,6 +106,7 @@ impl Recovery<'_> {
             None => (segment, position + header.size() as u64),
         };
         let mut headers = Headers::new(segment.file()?, position, segment.size());
+        // Only one header is needed, so this turns off the read-ahead.
         headers.read_at_once(batch::HEADER_LENGTH);
         Ok(match headers.next().map_err(|error| segment.failed("read", error))? {
             Step::Batch(_, header) => Some(header),

@@ -24,7 +24,8 @@ pub(super) enum Overlap {
     Corrupt,
 }
 
-/// Reads the batches of `segment` that reach into the `later` segments.
+/// Decides why `segment` overlaps the `later` ones, by reading its batches that reach into them. If compaction has
+/// merged them, `segment` replaces the later segments that it covers.
 pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result<Overlap, StorageError> {
     let Some(limit) = later.first().map(|next| next.base_offset) else { return Ok(Overlap::Merged) };
     let mut batches = WholeBatches::new(segment.file()?, 0, segment.size());
@@ -32,6 +33,7 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
     // For the first batch that reaches beyond `limit`: the end of the batch before it, its offsets and its CRC.
     let mut first_overlapping = None;
     let mut overlapping_count = 0;
+    // The scan ends at the end of the segment, or at bytes that are no batch.
     while let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? {
         if batch.next_offset() > limit {
             if !batch.crc_is_valid() || batch.base_offset() < previous_end {
@@ -80,7 +82,8 @@ pub(super) fn keep_segment(
 ) -> Result<(), StorageError> {
     let Some((offsets, slice)) = intact_batches(dir, segment, 0)? else { return Ok(()) };
     let first_offset = offsets.start;
-    // The leader epoch and the high watermark are unknown here.
+    // The leader epoch and the high watermark are unknown here. `each_slice` supplies the bytes, which here are a
+    // single slice.
     keep(CopySource {
         partition: &dir.partition,
         topic_id: read_topic_id(dir)?,

@@ -19,8 +19,8 @@ const SECTOR: u64 = 512;
 
 impl Recovery<'_> {
     /// Corrects one flipped bit in the length or the magic byte of the batch at `position`, and returns true if it did.
-    /// The CRC confirms the result.
-    /// `expected` is the offset after the previous batch.
+    /// The batch's CRC covers neither field, so it is valid again once the length selects the right bytes. The
+    /// corrected header is written to the segment and fsynced. `expected` is the offset after the previous batch.
     pub(super) fn restore_framing(
         &self,
         segment: &Segment,
@@ -29,7 +29,8 @@ impl Recovery<'_> {
     ) -> Result<bool, StorageError> {
         let Some(found) = header_at(segment, position)? else { return Ok(false) };
         let base = found.base_offset();
-        // Only a plausible base offset shows that a batch starts here.
+        // Only a plausible base offset shows that a batch starts here: the expected one, or a later one if the log may
+        // have a gap there, as after compaction.
         if base != expected && (base < expected || !self.allows_gap_before(base)) {
             return Ok(false);
         }
@@ -72,8 +73,8 @@ impl Recovery<'_> {
     /// first part of its last write, followed by the end of the file or by padding.
     /// `index` is the index of the segment.
     pub(super) fn is_corrupt(&self, index: usize, position: u64) -> Result<bool, StorageError> {
-        // After a restart of the machine, any write that was not fsynced can be torn. The metadata log is exempt,
-        // because a voter fetches truncated records from the quorum again.
+        // After a restart of the machine, any write that was not fsynced can be torn. The metadata log may always be
+        // truncated, because a voter fetches the truncated records from the quorum again.
         if !self.hints.is_same_boot || *self.dir.partition.topic == *CLUSTER_METADATA {
             return Ok(false);
         }

@@ -39,30 +39,35 @@ impl Recovery<'_> {
         Ok(is_padding)
     }
 
-    /// Truncates the log at this position of this segment. Fails if that would remove fsynced or complete data.
+    /// Truncates the log at this position of the segment `index`, where the scan has found the invalid bytes that
+    /// `reason` describes. Fails with a corruption error instead if an interrupted write cannot explain them.
+    ///
+    /// There are two recovery points. `self.synced` is the one in the checkpoint file. `hints.recovery_point` is the
+    /// one that this recovery relies on, which can be lower if the files were copied or the last segment was replaced.
     pub(super) fn truncate(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
-        // Returns true if the scan has stopped below this offset, so that records before it would be lost. Records
-        // below the log start offset are deleted, so corruption there is harmless.
+        // Returns true if the scan has stopped below this offset, so that records before it would be lost. `self.end`
+        // is the offset after the last valid batch. Records below the log start offset are deleted, so corruption
+        // there is harmless.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
         // The segments before `closed_end` are known to be complete. In a copy of a running node's directory, those are
         // the fsynced ones: only its last segment can have changed while it was read.
         let closed_end = if self.hints.is_copy { self.synced } else { self.hints.closed_end };
         let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= closed_end);
-        // `self.synced` is the checkpointed recovery point, which can be above the one that this recovery relies on.
+        // The checkpoint says nothing about the last segment of a copy, which may have been read before the fsync.
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         // Above the recovery point, invalid bytes are corruption only if no interrupted write explains them.
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
 
         if is_corrupt {
-            // The caller raises the recovery point above this offset, so that later starts do not see a torn write
-            // here.
+            // The startup later raises the recovery point above the recorded offset, so that later starts do not take
+            // the corruption for an interrupted write.
             self.dir.health().run.record_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
-            // The recovery point will be raised. The next start must not begin at a later snapshot and skip this
-            // segment.
+            // Both cases fail below, and the startup then raises the recovery point. The next start must not begin at a
+            // later producer snapshot and skip this segment.
             let scanned_from = segment.base_offset.max(self.hints.recovery_point);
             for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
                 self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
@@ -82,8 +87,8 @@ impl Recovery<'_> {
 
         let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
-        // A voter fetches the truncated records of the metadata log from the quorum again. For a topic, record that the
-        // log may have lost records.
+        // A voter fetches the truncated records of the metadata log from the quorum again. For a topic, the flag lets
+        // the startup decide whether the directory may have lost acknowledged records.
         if *partition.topic != *CLUSTER_METADATA {
             self.dir.health().run.record_torn_log();
             // Keep a copy even if the segment only ends early: the next one may have been removed.
@@ -115,8 +120,9 @@ impl Recovery<'_> {
         }
 
         let Some((last, _)) = found.last() else { return Ok(()) };
+        // With this flag, the startup treats the directory as one that may have lost acknowledged records.
         self.dir.health().run.record_discarded_batches();
-        // The high watermark is unknown during recovery.
+        // The callback `keep` stores the copy durably. The high watermark is unknown during recovery.
         (self.keep)(CopySource {
             partition: &self.dir.partition,
             topic_id: read_topic_id(self.dir)?,

@@ -27,6 +27,7 @@ pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
     let node = context.node.clone();
     let strays = tasks::blocking(move || survey::strays(&node));
     let node = context.node.clone();
+    // A survey that fails contributes no conditions. `strays` returns `None` if it cannot list a directory.
     let mut found = tasks::blocking(move || survey::logs(&node)).await.unwrap_or_default();
     found.extend(strays.await.ok().flatten().unwrap_or_default());
 
@@ -41,10 +42,12 @@ pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
     (!alerts.is_empty()).then(|| LogAlerts { alerts: alerts.into_values().collect(), ..LogAlerts::default() })
 }
 
-/// Adds a condition to the alert of its kind. Its partition is always counted, but named only if the caller may
-/// describe the topic.
+/// Adds a condition to the alert of its kind. If the condition is about a partition, that is always counted, but named
+/// only if the caller may describe the topic. `would_allow` checks the caller's ACLs without counting a denial as a
+/// rejected request.
 fn add(context: &Context, alert: &mut Alert, condition: &Condition) {
-    // The cause of a failing object store can quote the node's configuration.
+    // Only the alert for a failing object store has a cause, which is that of its first condition. It can quote the
+    // node's configuration, so a caller that may not read that gets the fixed text `HIDDEN_CAUSE`.
     if condition.kind == &STORE_FAILING && alert.cause().is_none() {
         let may_see = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
         let cause = if may_see { &condition.cause } else { HIDDEN_CAUSE };
@@ -54,7 +57,8 @@ fn add(context: &Context, alert: &mut Alert, condition: &Condition) {
     let (Some(topic), Some(partition_index)) = (&condition.subject.topic, condition.subject.partition) else { return };
     alert.count += 1;
     if alert.partitions.len() < MAX_NAMED && context.would_allow(Operation::Describe, Resource::topic(topic)) {
-        // These two conditions are about a whole topic, and the partition only stands for it.
+        // `path` is the file or directory that the condition is about. These two conditions are about a topic with too
+        // many producer ids, for which its partition with the most producers stands. They get the topic's name instead.
         let names_topic = [&PRODUCERS_EVICTED, &PRODUCERS_REJECTED].contains(&condition.kind);
         let path = if names_topic { Some(topic) } else { condition.subject.path.as_ref() };
         let path = path.map_or("", String::as_str).into();

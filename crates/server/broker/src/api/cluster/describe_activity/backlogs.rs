@@ -20,7 +20,7 @@ use crate::lag::logs;
 
 /// About the memory of the largest report, and of the work on it.
 pub(super) const MAX_BYTES: usize = 6 << 20;
-/// The bytes in which one request looks for gaps, and those of one query.
+/// The bytes of logs that one request, and one query in it, may read to find gaps.
 const MAX_GAP_BYTES: usize = 4 << 20;
 const MAX_GAP_BYTES_PER_QUERY: usize = 256 << 10;
 /// The gaps in one response.
@@ -62,20 +62,23 @@ pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<B
     tasks::blocking(search).await.unwrap_or_default()
 }
 
-/// Evaluates one query, which has the first offset that a group has not read. The broker adds what it knows as a group
-/// coordinator and what it knows as the partition's leader.
+/// Evaluates one query, whose `from` is the first offset that a group has not read. The broker adds what it knows as a
+/// group coordinator and what it knows as the partition's leader. `index` is the query's position in the request.
 fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget: &mut Budget) -> BacklogReport {
     let id = (topic, query.partition);
+    // `gaps_end` is the offset up to which the report's list of gaps is complete.
     let mut report = BacklogReport { index, gaps_end: query.from, ..BacklogReport::default() };
-    // From the lag metrics' samples: since when the oldest unread record has waited, and the last time at which the log
-    // did not have it yet.
+    // The coordinator's part comes from the lag metrics' samples. `waiting` is the offset of the oldest unread record
+    // and since when it has waited, or `None` unless a group of this broker was at `from` in the last sample.
+    // `absent_ms` is the last known time at which the log did not have the offset `from` yet.
     {
         let backlogs = node.activity.lags.backlogs.lock();
         report.waiting = backlogs.waiting(id, query.from);
         report.absent_ms = backlogs.absent_at(id, query.from);
     }
 
-    // Only the leader searches the log. `unread` is the offset before which there is nothing to read.
+    // Only the leader searches the log. `unread` is the offset before which there is nothing to read, and
+    // `timestamp_ms` is that of the record there. The search returns `None` if the log cannot be read.
     let Some(partition) = logs::led(node, id) else { return report };
     let Some((unread, timestamp_ms)) = logs::search(node, &partition, query.from, &mut budget.skipped_batches) else {
         return report;
@@ -83,7 +86,8 @@ fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget
     report.unread = Some(unread);
     report.timestamp_ms = timestamp_ms;
 
-    // Gaps are searched only on the local disk, not in the object store.
+    // `gap_bytes` is how much of the log the caller wants searched for gaps. Only the local disk is searched, not the
+    // object store. If the search ends early, `gaps_end` shows how far it has come.
     let bytes = query.gap_bytes.min(MAX_GAP_BYTES_PER_QUERY).min(budget.bytes);
     if bytes > 0 && query.from >= partition.local_start() {
         find_gaps(&partition, bytes, &mut report, budget);
@@ -96,6 +100,7 @@ fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget
 /// then still complete up to `gaps_end`.
 fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport, budget: &mut Budget) -> Option<()> {
     let last_stable_offset = partition.readable_end(Isolation::Committed);
+    // `read_own` reads up to the log end, so the loop must stop at the last stable offset itself.
     let slice = partition.read_own(report.gaps_end, max_bytes as u32).ok()??;
     let bytes = slice.read().ok()?;
     budget.bytes = budget.bytes.saturating_sub(bytes.len());
@@ -126,7 +131,8 @@ fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>)
     if header.is_control() || header.count() == 0 {
         return Some(Vec::new());
     }
-    // A search that may skip no batch finds no timestamp in an aborted one.
+    // The search for a readable record skips aborted batches. With a limit of 0 it ends at such a batch, and returns
+    // no timestamp (`.1`).
     let first = offsets.start.max(partition.log_start());
     if header.is_transactional() && partition.log().first_unread(first, &mut 0).ok()?.1.is_none() {
         return Some(Vec::new());

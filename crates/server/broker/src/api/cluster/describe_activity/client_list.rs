@@ -12,13 +12,14 @@ use security::{Operation, Resource};
 use types::{NO_TIMESTAMP, SharedSort, Uuid};
 
 const MAX_CLIENTS: usize = 20_000;
-/// The names in all rows. A client beyond it has no topics.
+/// The limit on the bytes of the topic names in all rows. Further topics are left out.
 const MAX_TOPIC_BYTES: usize = 4 << 20;
 /// About the memory of one client while it is listed.
 pub(super) const CLIENT_BYTES: usize = 2_048;
 
 /// The principal to which a caller's view of clients is limited, if any.
 pub(super) fn only_principal(context: &Context) -> Option<String> {
+    // Unlike `allows`, `would_allow` does not count a denial as a rejected request.
     let may_see_all = context.would_allow(Operation::Describe, Resource::CLUSTER);
     (!may_see_all).then(|| context.principal().map(ToString::to_string).unwrap_or_default())
 }
@@ -106,8 +107,9 @@ fn add_traffic(context: &Context, clients: &mut BTreeMap<Identity, Client>) -> b
 
     let rates = &context.node.activity.client_rates;
     // `pair` is the traffic of one client in one topic. The same pair can be visited several times with parts of its
-    // rates, so they are added up.
+    // rates, so they are added up. `is_full` means that the broker tracks as many pairs as it can.
     let is_full = rates.for_each_current(context.node.clock.now_ms(), &mut |identity, topic_id, pair| {
+        // A topic that has been deleted is not in the metadata image.
         let Some(name) = image.topic_by_id(topic_id).map(|topic| &topic.name) else { return };
         let is_allowed = || context.would_allow(Operation::Describe, Resource::topic(name));
         if !*may_describe.entry(topic_id).or_insert_with(is_allowed) {
@@ -120,6 +122,8 @@ fn add_traffic(context: &Context, clients: &mut BTreeMap<Identity, Client>) -> b
         }
         topic_bytes += name.len();
         if topic_bytes <= MAX_TOPIC_BYTES {
+            // `writes` and `reads` are sets of topic names. `produced_at_ms` is `None` unless the client has produced
+            // to the topic.
             client.writes.extend(pair.produced_at_ms.map(|_| name.to_string()));
             client.reads.extend(pair.has_fetched.then(|| name.to_string()));
         }

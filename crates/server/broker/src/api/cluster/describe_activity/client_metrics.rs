@@ -1,5 +1,5 @@
-//! The series that clients have pushed. A request asks for them with an empty tagged field. The response has a JSON
-//! object under the same tag: the `series` that contain every word of the filter, and `is_complete`.
+//! The metric series that clients have pushed. A request asks for them with an empty tagged field. The response has a
+//! JSON object under the same tag: the `series` that contain every word of the filter, and `is_complete`.
 
 use broker_state::node::Node;
 use serde_json::json;
@@ -19,7 +19,8 @@ pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
     let mut rows = Vec::<String>::new();
     let mut bytes = 0;
     let mut is_complete = true;
-    // A report has the metrics that one client instance has pushed (KIP-714).
+    // A report has the metrics that one client instance has last pushed (KIP-714). The image and the time are needed
+    // to drop the expired instances first.
     let reports = node.broker().telemetry.reports(&node.cluster.image(), node.clock.monotonic());
     'reports: for report in &reports {
         let [client_id, instance_id, principal] = &report.identity;
@@ -32,6 +33,7 @@ pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
                 continue;
             }
 
+            // `Selection::rows` is the request's `limit`, capped by the broker's maximum.
             if rows.len() >= Selection::rows(request) || bytes >= MAX_BYTES {
                 is_complete = false;
                 break 'reports;

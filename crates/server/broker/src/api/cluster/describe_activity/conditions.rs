@@ -67,6 +67,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
 
     // By name, the number of conditions that are only counted: those beyond a limit, and those hidden from the caller.
+    // A name is a kind of condition. `all.unlisted` counts those that the node's own list has left out for its limit.
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
     unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|entry| (entry.name, entry.count)));
     let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
@@ -75,6 +76,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
             *unlisted.entry(active.name).or_default() += usize::from(counts_hidden);
             continue;
         }
+        // A private cause can quote the node's configuration, so it needs DescribeConfigs on the cluster.
         if !may_see_configs && table::kind(&active.name).is_some_and(|kind| kind.has_private_cause) {
             HIDDEN_CAUSE.clone_into(&mut active.cause);
         }
@@ -91,8 +93,8 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
     // `file` is the argument with which the commands in remedies find this node's configuration.
     let file = context.node.conditions.value("file").filter(|_| may_see_cluster).unwrap_or_default();
-    // The use of the log directories is for the caller's checks of free space. A filter for a topic or a group does not
-    // need it.
+    // `disks` is the used and free space of the log directories, for the caller's checks of free space. A filter for
+    // a topic or a group does not need it.
     let has_disks = may_see_cluster && filter.needs_cluster();
     let disks = if has_disks { context.node.surveyed.disks.lock().clone() } else { Vec::new() };
     Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect(), file, disks }
@@ -100,7 +102,8 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
 
 /// Whether the caller may describe every resource that the condition concerns.
 fn may_see(context: &Context, active: &Active) -> bool {
-    // A condition without an owner is the node's own.
+    // A condition without an owner is the node's own. It concerns the cluster if its subject has a mirror or a path,
+    // or has neither a topic nor a group.
     let scope = match &active.owner {
         Some(Owner::Group(id)) => Some(Resource::group(id)),
         Some(Owner::Topic(name)) => Some(Resource::topic(name)),
@@ -114,7 +117,8 @@ fn may_see(context: &Context, active: &Active) -> bool {
     resources.into_iter().flatten().all(|resource| context.would_allow(Operation::Describe, resource))
 }
 
-/// The rule of Connect's REST API. A cause can name the connector's tables.
+/// Whether the caller may describe a connector, by the rule of Connect's REST API. This matters because the cause of a
+/// condition can name the connector's tables.
 fn may_describe_connector(context: &Context, name: &str) -> bool {
     context.would_allow(Operation::Describe, Resource::group(&format!("connect-{name}")))
         || context.would_allow(Operation::Alter, Resource::CLUSTER)

@@ -21,7 +21,8 @@ use types::ErrorCode;
 use wire::copy_report::Item;
 use wire::{CopyReport, CopyRequest, DescribeActivityRequest, DescribeActivityResponse};
 
-/// The batches are in memory twice while they are encoded, and the last one can double their size.
+/// The memory to reserve for the response. A read stops after the batch that reaches `READ_BYTES`, which can double
+/// that size, and the batches are in memory twice while they are encoded.
 pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
     if request.has_copy_request() { 4 * SavedCopy::READ_BYTES } else { 0 }
 }
@@ -60,19 +61,23 @@ async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
     }
 
-    // A deletion is recorded in the history of changes. `settle_all` completes the entry with the error code, or with 0
-    // after a success.
+    // A deletion is recorded in the cluster's history of administrative changes. `pending` is `None` for the other
+    // actions, and for a request that another node has forwarded or that a node has sent to a controller for itself.
     let mut pending = (operation == Operation::Delete).then(|| context.begin_changes()).flatten();
+    // The key only distinguishes the changes of one request. This request has one, so it cannot exceed the limit on
+    // changes, beyond which `change` returns `None`.
     let only_change_key = "";
     if let Some(change) = pending
         .as_mut()
         .and_then(|pending| pending.change(only_change_key, "delete-copy", kind::TOPIC, &copy.partition.topic))
     {
+        // The entry names the partition, with the copy's path as the value before and no value after.
         change.set(&partition_key(copy.partition.partition), Some(copy.path.display().to_string()), None);
     }
 
     let result = on_disk(move || apply(&directory, &copy, &request)).await;
     if let Some(mut pending) = pending {
+        // This adds the entry to the history with its outcome: the error code, or 0 after a success.
         pending.settle_all(result.as_ref().map_or_else(|error| error.code.code(), |_| 0));
     }
     result
@@ -95,6 +100,8 @@ fn list(node: &Node) -> Result<CopyReport, Refusal> {
         // A stray is a directory that was set aside. Only some of them are copies of truncated records.
         for stray in directory.strays().map_err(failed)? {
             let Some(copy) = directory.saved_copy(&stray.path).map_err(failed)? else { continue };
+            // An unconfirmed copy has records that the cluster may still have. A split one starts with a transaction
+            // that a failover has split. `progress` says how far the copy has been sent to each topic.
             report.items.push(Item {
                 path: copy.path.display().to_string().into(),
                 topic: copy.partition.topic.to_string().into(),

@@ -24,12 +24,16 @@ pub(super) const MAX_BYTES: usize = 8 << 20;
 /// About the memory of one dependent without its name.
 const DEPENDENT_BYTES: usize = 80;
 
-/// The groups and connectors, before the caller's ACLs apply. `UsageReport` describes the other fields.
+/// The groups and connectors, before the caller's ACLs apply.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) of_topics: BTreeMap<String, BTreeSet<Dependent>>,
+    /// Whether every partition that this broker is responsible for was searched, and no partition lacks a leader.
     pub(super) is_complete: bool,
+    /// The sum of the leader epochs, each plus one, of all partitions that any broker must search.
     pub(super) leader_epochs: i64,
+    /// The ids of Connect's status topics in which connectors were found, each with whether a topic of one was found
+    /// too.
     pub(super) status_topics: BTreeMap<String, bool>,
     pub(super) needs_tracking: bool,
 }
@@ -108,7 +112,9 @@ impl Search<'_> {
 
             // Each group takes the coordinator's lock again, so that commits and heartbeats do not wait for the scan.
             for id in ids.unwrap_or_default() {
-                // `ledger` is the coordinator's replicated state, and `soft` its in-memory state.
+                // `look_at` finds the group's coordinator by hashing the id over the partitions. It passes that
+                // coordinator's replicated state, `ledger`, and its in-memory state, `soft`, or returns `None` if it
+                // was unloaded meanwhile. A group that was deleted meanwhile has no overview.
                 let read = coordinators.look_at(&id, offsets.partitions.len(), |ledger, soft| {
                     let members = ledger.overview(soft, &id).map_or(0, |(_, members)| members);
                     let is_wanted = |topic: &str| self.is_wanted(topic);
@@ -120,7 +126,8 @@ impl Search<'_> {
                 });
                 self.found.is_complete &= read.is_some();
 
-                // A group that has moved on to other topics has only offsets in the old ones.
+                // `of_members` has the topics that members subscribe to or are assigned, and `topics` also those with
+                // only committed offsets. In the latter, the group counts as having no members.
                 let (topics, of_members, members) = read.unwrap_or_default();
                 for topic in &topics {
                     self.add(topic, Dependent::GROUP, &id, if of_members.contains(topic) { members } else { 0 });
@@ -177,6 +184,7 @@ pub(super) fn visible(
             // The dependent has lost its name to the memory limit.
             _ if dependent.name.is_none() => false,
             Dependent::GROUP => may_describe(Resource::group(name)),
+            // An administrator has Alter on the cluster, and so could grant itself the permission.
             Dependent::CONNECTOR => may_describe(Resource::group(&connector_group)) || context.is_administrator(),
             Dependent::MIRROR => may_describe(Resource::CLUSTER),
             // A table and a state carry only the topic's own name.
@@ -206,6 +214,7 @@ fn of_metadata(image: &ClusterImage, topic: &Str) -> Vec<Dependent> {
     }
     // A topic is read-only while a mirror copies it from another cluster.
     dependents.extend(image.read_only_topic(topic).map(|mirrored| named(Dependent::MIRROR, mirrored.mirror())));
+    // A leading underscore also counts as a sign that a service reads the topic when it starts.
     if state.is_some() || topic.starts_with('_') {
         dependents.push(named(Dependent::STATE, topic));
     }

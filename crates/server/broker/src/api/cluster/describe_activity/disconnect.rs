@@ -1,6 +1,7 @@
 //! Closes the connections of a principal whose SCRAM credentials are deleted or replaced, for `vltava users`.
 //!
-//! After a replacement, the request also has a password query with the new credentials. The user must have no others.
+//! After a replacement, the request also has a *password query*, which lists a check value of each new credential. The
+//! user must have no other credentials.
 //!
 //! The caller's own connection stays, and so do those of other nodes, whose number is the response's `ClientCount`.
 //!
@@ -26,14 +27,17 @@ const AUTHENTICATION_TIME: Duration = Duration::from_millis(250);
 const MECHANISMS: [i8; 2] = [1, 2];
 
 /// Waits until this broker no longer accepts the user's old credentials, and then closes the principal's connections.
-/// The history of changes records the outcome.
+/// The cluster's audit history records a success, and a failed authorization.
 pub(super) async fn handle(
     context: &Context,
     principal: &str,
     request: &DescribeActivityRequest,
 ) -> DescribeActivityResponse {
     let user = principal.strip_prefix("User:");
+    // `shortened` truncates a long name, because the client has chosen it.
     let mut change = Change::new(action::DISCONNECT, kind::USER, shortened(principal));
+    // This is `None` if another node has forwarded the request and so records it, if a node sends it for itself on a
+    // controller listener, or if the client has not authenticated.
     let history = context.begin_changes();
 
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
@@ -51,7 +55,8 @@ pub(super) async fn handle(
         return rejected(ErrorCode::InvalidRequest, "The password query is malformed.");
     };
 
-    // Wait until the old credentials are gone here. Otherwise the client would authenticate again at once.
+    // Wait until the old credentials are gone here. Otherwise the client would authenticate again at once. Only a
+    // principal of the type `User` can have SCRAM credentials.
     if let Some(user) = user
         && !until_only(&context.node, user, &replacements).await
     {
@@ -67,7 +72,7 @@ pub(super) async fn handle(
 
     let by = context.principal().map(ToString::to_string);
     tracing::info!(principal = shortened(principal), closed, of_nodes, by, "closed the connections of a principal");
-    // The entry shows the number of connections before and after.
+    // The history's entry shows the number of connections before and after.
     change.set("connections", Some((closed + of_nodes).to_string()), Some(of_nodes.to_string()));
     if let Some(history) = history {
         history.record(change, ErrorCode::None.code());

@@ -1,4 +1,5 @@
-//! The groups section: the groups that this broker coordinates, with their offsets and recent rebalances.
+//! The groups section of DescribeActivity, Vltava's own API for monitoring: the groups that this broker coordinates,
+//! with their offsets and recent rebalances.
 
 use groups::{GroupCoordinator, Soft};
 use request_path::request::Context;
@@ -14,6 +15,8 @@ use super::page::Selection;
 const MAX_OFFSETS: usize = 100_000;
 
 /// The number of selected groups, and the requested page of them.
+/// `selection` has the request's group ids, text filter and page. Groups that the caller may not describe are neither
+/// listed nor counted.
 pub(super) fn list(
     context: &Context,
     request: &DescribeActivityRequest,
@@ -27,6 +30,8 @@ pub(super) fn list(
         return (0, Vec::new());
     };
 
+    // `page` counts all ids that are added, and keeps those of the requested page. `would_allow` checks an ACL without
+    // logging a denial as a rejected request.
     let mut page = selection.page();
     let mut consider = |id: &Str| {
         if selection.matches(id) && context.would_allow(Operation::Describe, Resource::group(id)) {
@@ -36,8 +41,9 @@ pub(super) fn list(
     // The candidates are the named groups, the groups that read one topic, or all groups.
     match &selection.names {
         Some(ids) => {
-            // `look_at` reads from the group's coordinator if that is loaded here. `ledger` is its replicated state,
-            // and `soft` its in-memory state.
+            // `look_at` finds the group's coordinator from its id and `partitions`, and returns `None` unless that is
+            // loaded here. `ledger` is its replicated state, and `soft` its in-memory state. `overview` returns `None`
+            // for an unknown group.
             let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
             for id in ids.iter().filter(|id| exists(id).is_some()) {
                 consider(id);
@@ -54,6 +60,8 @@ pub(super) fn list(
     }
     let (count, ids) = page.finish();
 
+    // All coordinators of this broker share one record of recent rebalances, which is kept with their metrics
+    // (`counted`). It returns one list for each id.
     let rebalances = match request.include_rebalances {
         true => {
             coordinators.counted().decisions.log.rebalances.of_groups(&ids, node.clock.monotonic(), node.clock.now_ms())
@@ -61,7 +69,8 @@ pub(super) fn list(
         false => vec![Vec::new(); ids.len()],
     };
 
-    // All groups of the page share the limit on the offsets.
+    // All groups of the page share the limit on the offsets. A group that has disappeared since it was counted is left
+    // out.
     let mut offsets_left = MAX_OFFSETS;
     let groups = ids.iter().zip(rebalances).filter_map(|(id, rebalances)| {
         coordinators.look_at(id, partitions, |ledger, soft| {

@@ -1,5 +1,5 @@
-//! The broker's load and the balancer's status. Both need Describe on the cluster, and each replica, move or named
-//! partition needs Describe on its topic.
+//! The broker's load and the status of the balancer, which moves replicas and leaders automatically. Both need Describe
+//! on the cluster, and each replica, move or named partition needs Describe on its topic.
 
 use std::time::Duration;
 
@@ -48,36 +48,43 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         return None;
     }
     let node = &context.node;
-    // `foreign` is a voter that has no balancer.
+    // `foreign` is a voting controller that has no balancer, because it runs Apache Kafka or an earlier Vltava.
+    // `settings.draining` has the brokers that the balancer is to empty (`vltava.balancer.drain`).
     let (settings, foreign) = {
         let image = node.cluster.image();
         (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
+    // The balancer may be enabled in a controller's configuration file, even if this broker's own file disables it.
     let is_enabled = node.balancer.may_be_enabled(&node.cluster.image());
-    // A disabled balancer has a status only while its earlier moves are still in progress.
+    // A disabled balancer has more to report only while moves that it has started are in progress (`has_own_moves`).
+    // With a foreign controller, the status is not requested even then.
     if !is_enabled && (foreign.is_some() || !has_own_moves(&node.cluster.image())) {
         return Some(Status { draining: settings.draining, ..Status::default() });
     }
     if let Some(id) = foreign {
-        // A resting balancer starts no moves.
+        // The balancer *rests*, which means that it starts no moves, while such a node is a voter. `Status::unknown` is
+        // the status of an enabled balancer with nothing but this reason.
         return Some(Status { is_resting: true, ..Status::unknown(settings.draining, foreign_node_text(id)) });
     }
 
-    // A call without a load report only reads the status.
+    // Brokers report their load to the active controller with this call. Without a load, it only reads the status.
     let call = node.call_balancer(Call { broker: node.id, load: None });
     let mut status = match tasks::timeout(CONTROLLER_TIMEOUT, call).await {
         Some(Ok(status)) => status,
         _ => Status::unknown(settings.draining, "the active controller does not respond".to_owned()),
     };
+    // `Status::unknown` says that the balancer is on, which must not hide that it is disabled.
     status.is_enabled &= is_enabled;
+    // `cluster_long` reads the value that is set for the cluster, or else the one in this node's file.
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
 
     status.directory_moves = directory_moves(node);
+    // Moves of topics that the caller may not describe are only counted, in `hidden_moves`.
     let all_moves = status.moves.len() + status.directory_moves.len();
     status.moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
     for wait in &mut status.waits {
-        // A partition's name is `TOPIC-NUMBER`.
+        // A wait is something that keeps the balancer from acting. It names its partitions as `TOPIC-NUMBER`.
         wait.partitions.retain(|name| {
             name.rsplit_once('-')
                 .is_some_and(|(topic, _)| context.would_allow(Operation::Describe, Resource::topic(topic)))

@@ -4,8 +4,9 @@
 //! them writable. A request comes from an operator or a service, and a task from another broker.
 //!
 //! Authorization: Describe on the cluster to describe mirrors, DescribeConfigs to see their settings, Alter to change
-//! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
-//! Write on a topic shows which mirror makes it read-only, as a Produce request does.
+//! them, and ClusterAction for a task. Without Alter, topics without Describe are omitted. A failback's query needs no
+//! permission on the cluster, and always omits those topics.
+//! Read or Write on a topic shows which mirror makes it read-only, as a Produce request does.
 
 use activity_reports::changes::kind;
 use broker_state::activity::shortened;
@@ -52,15 +53,16 @@ async fn task(context: &Context, request: &DescribeActivityRequest) -> Result<Mi
 
 /// The mirror that maintains a topic, while the topic is read-only or its failover is only rehearsed.
 fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
-    // Connect writes its topics, and the writer of a table only reads.
+    // Connect needs this for topics that it writes, and the writer of an Iceberg table for topics that it only reads.
     let resource = Resource::topic(topic);
+    // Only `allows` counts a denial as a rejected request, so it checks the last permission that would suffice.
     if !context.would_allow(Operation::Read, resource) && !context.allows(Operation::Write, resource) {
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Read or Write on the topic"));
     }
 
     let image = context.node.cluster.image();
-    // The claim is the metadata record of the object store that the cluster uses. If it is read-only, the request fails
-    // for every topic.
+    // The claim is the metadata record of the object store that the cluster uses. It is read-only while the cluster
+    // rehearses a restore, and no topic is writable then.
     if image.store_claim().is_some_and(|claim| claim.is_read_only) {
         return Err(Refusal::new(ErrorCode::PolicyViolation, "the cluster is the read-only rehearsal of a restore"));
     }
@@ -76,13 +78,16 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
     Ok(MirrorResponse { mirrors: mirror.into_iter().collect(), ..Default::default() })
 }
 
-/// Handles a mirror request, and records it in the history of changes if it can change the mirror.
+/// Handles a mirror request. If it can change the mirror, it is recorded with its outcome in the history of changes,
+/// the cluster's record of who has changed what.
 async fn administer(context: &Context, request: &DescribeActivityRequest) -> Result<MirrorResponse, Refusal> {
     let request = request.mirror_request().map_err(invalid)?;
+    // This action only asks which mirror maintains a topic, so `name` is a topic instead of a mirror.
     if request.action == "owner" {
         return owner(context, &request.name);
     }
-    // The mirror's version shows whether a failed request has changed it.
+    // Each change of the mirror in the metadata changes its version, which thus shows whether a failed request has had
+    // an effect.
     let version = || context.node.cluster.image().mirror_version(&request.name);
     let version_before = version();
     let pending = begin_change(context, &request);
@@ -90,11 +95,14 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
     let result = perform(context, &request).await;
     if let Some(mut pending) = pending {
         // The history gets a definite outcome only after a success, or after an error that has changed nothing.
+        // `blockers` are the reasons why the action has not happened or is not complete.
         let code = match &result {
             Ok(response) if response.blockers.is_empty() => ErrorCode::None,
+            // Authorization precedes the action, so any change of the version is from another request.
             Err(error) if error.code == ErrorCode::ClusterAuthorizationFailed => error.code,
             Err(error) if version() == version_before => error.code,
-            // An action has several steps, and the first ones may have taken effect.
+            // An action has several steps, and the first ones may have taken effect. The history shows this code as
+            // the outcome "unconfirmed".
             _ => ErrorCode::RequestTimedOut,
         };
         pending.settle_all(code.code());
@@ -108,6 +116,7 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
     let only_reads =
         request.dry_run || matches!(Action::of(request), Some(Action::Describe | Action::Origins | Action::Passwords));
     let mut pending = (context.keeps_history() && !only_reads).then(|| context.begin_changes())??;
+    // The key only distinguishes the changes of one request, and this request has one.
     let only_change_key = "";
     let change = pending.change(only_change_key, shortened(&request.action), kind::MIRROR, &request.name)?;
 
@@ -116,9 +125,10 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
     for setting in &request.settings {
         let shown = |value: &str| mirrors::shown_setting(&setting.name, value);
         let before = stored.and_then(|stored| stored.get(setting.name.as_str())).map(|value| shown(value));
-        // An empty value is recorded as the removal of the setting.
+        // An empty value is recorded as a removal. `set_requested` also records a value that seems unchanged.
         change.set_requested(&setting.name, before, (!setting.value.is_empty()).then(|| shown(&setting.value)));
     }
+    // `None` is the value before the change, which these options of the request do not have.
     change.set("only topics", None, (!request.topics.is_empty()).then(|| request.topics.to_string()));
     change.set("truncate", None, request.truncate.then(|| "true".to_owned()));
     Some(pending)

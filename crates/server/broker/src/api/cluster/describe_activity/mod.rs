@@ -56,21 +56,26 @@ use self::page::Selection;
 
 /// Returns the sections that the request includes, unless a tagged field turns it into another kind of request.
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
-    // These requests share only the API key with the report below. Each has a handler of its own.
+    // The next four kinds of request share only the API key with the report below. This one controls a mirror, which
+    // copies topics from another cluster.
     if request.has_mirror_request() || request.has_mirror_task() {
         return Box::pin(mirrors::handle(&context, &request)).await;
     }
+    // This closes the connections of a principal whose SCRAM credentials are deleted or replaced.
     if let Some(principal) = request.disconnect() {
         return Box::pin(disconnect::handle(&context, principal, &request)).await;
     }
+    // This compares passwords with the stored SCRAM credentials.
     if request.has_password_query() {
         return user_passwords::handle(&context, &request);
     }
+    // This reads or deletes the copies that the broker keeps of truncated records, for `vltava log resend`.
     if request.has_copy_request() {
         return Box::pin(copies::handle(&context, &request)).await;
     }
 
-    // A service's report of its conditions (current problems) or of its changes gets only an error code.
+    // A service's report of its conditions (current problems) or of its changes gets only an error code. `accept`
+    // stores the report, and returns `None` if the request has none.
     if let Some(code) = conditions::accept(&context, &request).or_else(|| history::accept(&context, &request)) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
     }
@@ -89,6 +94,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
 
     let node = &context.node;
+    // The selection has the request's names, its text filter and its page limits.
     let selection = Selection::of(&request);
     let mut response = DescribeActivityResponse {
         now_at_ms: node.clock.now_ms(),
@@ -103,6 +109,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
     if request.include_status {
         response.status = status(node);
+        // Despite their name, the log alerts cover all conditions of this broker. `list` is `None` if there are none.
         if request.wants_log_alerts()
             && let Some(alerts) = alerts::list(&context).await
         {
@@ -110,8 +117,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         }
     }
 
-    // The JSON query for graphs, lag and usage. A stopping broker also uses it to hand over its record of who has used
-    // which topic.
+    // The JSON query for graphs, lag and usage, if the request has one. A stopping broker also uses it to hand over its
+    // record of who has used which topic.
     let traffic = traffic_report::query(&request);
     if let Some(handover) = traffic.as_ref().and_then(|query| query.handover.as_ref()) {
         response.error_code = usage::take_over(&context, handover).err().unwrap_or(ErrorCode::None).code();
@@ -131,19 +138,23 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.wants_client_metrics() {
         response.set_client_metrics(client_metrics::json(node, &request));
     }
-    // Fitness is what this node knows about problems that keep it or other nodes from working.
+    // Fitness is what this node knows about problems that keep it or other nodes from working. Without the permission,
+    // only this section is omitted. So the check uses `would_allow`, whose denial does not count as a rejected request.
     if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
         response.set_fitness(&node.fitness.describe());
     }
 
     // This confirms that the filter was applied, which a broker that does not know its tagged field would not do.
     response.set_is_filtered_by_topic(request.groups_of_topic().is_some());
+    // This adds the list of current conditions, if the request has a filter for them.
     conditions::add_listing(&context, &request, &mut response);
     if let Some(query) = &traffic
         && let Ok(json) = serde_json::to_vec(&traffic_report::report(&context, query).await)
     {
         response.set_traffic_report(json);
     }
+    // The caller can learn as whom it is authenticated. The groups here are those of the principal, not consumer
+    // groups.
     if request.wants_principal()
         && let Some(principal) = context.principal()
     {
@@ -164,10 +175,12 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         response.open_transactions = open_transactions(node);
     }
 
+    // Each `list` returns the number of all matches, and the requested page of them.
     if request.include_topics {
         (response.topic_count, response.topics) = topics::list(&context, &request, &selection);
     }
     if request.include_groups {
+        // While a coordinator is loading, the list lacks its groups.
         response.is_loading_groups = node.broker().groups.is_loading();
         (response.group_count, response.groups) = groups::list(&context, &request, &selection);
     }

@@ -14,7 +14,8 @@ use super::page::Selection;
 /// The maximum number of topic names that a request can exclude. Further ones are ignored.
 const MAX_EXCLUDED: usize = 64;
 
-/// The number of selected topics, and the requested page of them.
+/// The number of selected topics, and the requested page of them. `selection` has the request's names, its name filter
+/// and its paging.
 pub(super) fn list(
     context: &Context,
     request: &DescribeActivityRequest,
@@ -63,11 +64,14 @@ fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic
 
     for partition in described.partitions.values() {
         topic.offline_count += i32::from(!partition.has_leader());
+        // A replica that a reassignment is still adding does not make a partition under-replicated.
         topic.under_replicated_count += i32::from(partition.has_leader() && is_under_replicated(partition));
         topic.reassigning_count += i32::from(partition.is_reassigning());
     }
 
+    // A broker without a replica of the topic reports no sizes or rates.
     let Some(local) = node.broker().partitions.topic_by_id(described.id) else { return topic };
+    // The rates are the growth of the topic's counters since a recent reading of them.
     [topic.bytes_in_per_sec, topic.bytes_out_per_sec, topic.records_in_per_sec] =
         node.activity.rates.of_topic(described.id, local.counts());
     for partition in local.partitions() {

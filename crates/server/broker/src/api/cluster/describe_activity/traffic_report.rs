@@ -51,26 +51,30 @@ pub(super) fn query(request: &DescribeActivityRequest) -> Option<ActivityQuery> 
     serde_json::from_str(Some(json).filter(|json| json.len() <= MAX_QUERY_BYTES)?).ok()
 }
 
-/// Builds every section that the query requests. `is_truncated` in the result means that a limit has left something
-/// out.
+/// Builds every section that the query requests, from this broker's data. A section that the caller may not see is
+/// empty or `None`. `is_truncated` in the result means that a limit has left something out.
 pub(super) async fn report(context: &Context, query: &ActivityQuery) -> ActivityReport {
-    // The lag comes from samples, so request a fresh one first.
+    // The broker samples the groups' lag, and `refresh` requests a new sample. It waits only briefly, if at all.
     if query.lags.is_some() || query.graphs.iter().any(|graph| matches!(graph.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
 
+    // This is a page of the cluster's history of changes.
     let changes = match &query.changes {
         Some(changes) => Some(history::page(context, changes).await),
         None => None,
     };
+    // A backlog is the unread records behind a group's offsets.
     let backlogs = backlogs::report(context, &query.backlogs).await;
     // The dependents of a topic are the groups, connectors and services that need it.
     let dependents = match query.usage.as_ref().filter(|usage| usage.with_dependents) {
         Some(usage) => dependents::find(context, usage).await,
         None => dependents::Found::default(),
     };
+    // This is the status of the partition balancer, which runs on the active controller.
     let balancer = if query.balancer { load::balancer(context).await } else { None };
-    // A service's heartbeat for the history of changes travels in the same query.
+    // A service that reports its changes to the history sends heartbeats in the same query. If they stop, the brokers
+    // mark that changes may be missing.
     if let Some(heartbeat) = &query.heartbeat {
         history::note_heartbeat(context, heartbeat);
     }
@@ -87,16 +91,20 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
     let lines: Vec<_> = graphs.map(|graph| builder.line(graph)).collect();
 
     let lags = query.lags.as_ref().map(|lag| builder.lags(lag)).unwrap_or_default();
+    // `clients` has a row for each client and topic, while `client_list` has each client once.
     let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let clients = clients.map(|client| builder.clients(client)).unwrap_or_default();
+    // `omits_clients` says whether a limit of the broker has left clients out.
     let (client_list, omits_clients) =
         query.client_list.as_ref().map(|wanted| client_list::list(context, wanted)).unzip();
+    // The usage of a topic is who writes and reads it.
     let usage = query.usage.as_ref().map(|wanted| usage::report(context, wanted, dependents));
 
     // This counts the principal's delegation tokens, including those that the caller may not see.
     let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let tokens =
         owner.map(|owner| image.delegation_tokens().values().filter(|token| token.0.owner.as_str() == owner).count());
+    // The load is this broker's traffic and disks, with its busiest replicas.
     let load = query.load.as_ref().and_then(|load| load::report(context, load));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
@@ -106,6 +114,7 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
 struct Builder<'a> {
     context: &'a Context,
     image: &'a ClusterImage,
+    /// The points of all series that the report's graphs have requested so far.
     summed_points: usize,
     is_truncated: bool,
 }
@@ -159,6 +168,7 @@ impl<'a> Builder<'a> {
         // A rate is zero from the broker's start until its first records. In a full history, a missing series may be
         // one that had no memory, so nothing is assumed.
         let is_rate = !matches!(graph.subject, Subject::Group(_)) && !history.is_full();
+        // `time_ms(index + 1)` is the end of that point's step. Each point has three values.
         let zero = |index| (is_rate && axis.time_ms(index + 1) > activity.started_ms).then_some([0.0; 3]);
         let mut line: Vec<Option<Values>> = (0..axis.points).map(zero).collect();
         for id in topics {
@@ -172,6 +182,7 @@ impl<'a> Builder<'a> {
     fn lags(&mut self, selection: &Selection) -> Vec<GroupLag> {
         let sample = self.context.node.activity.lags.last();
         let filter = Filter::new(selection);
+        // Groups are skipped if the broker has more offsets than a sample covers.
         self.is_truncated |= sample.skipped_groups > 0;
         let rows = sample.rows.iter().filter_map(|row| {
             // A row's key is the group id and the topic id.
@@ -199,6 +210,8 @@ impl<'a> Builder<'a> {
     fn clients(&mut self, selection: &Selection) -> Vec<ClientRate> {
         let mut pairs = Vec::new();
         let filter = Filter::new(selection);
+        // A pair is the traffic of one client in one topic. `is_full` means that the broker tracks as many pairs as it
+        // can.
         let is_full = self.context.node.activity.client_rates.for_each(|client, topic, pair| {
             if let Some(topic) = self.topic_name(topic).filter(|topic| filter.matches(&client.client_id, topic)) {
                 pairs.push((client.clone(), topic, *pair));

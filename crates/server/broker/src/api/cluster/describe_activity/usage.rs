@@ -29,6 +29,7 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
         Some(names) => BTreeSet::from_iter(names).into_iter().filter_map(|name| image.topic(name)).collect(),
         None => image.topics().collect(),
     };
+    // `would_allow` only filters: it does not count a denial as a rejected request.
     topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
 
     // A user is a client that writes or reads a topic. The tracker remembers the users that this broker has served.
@@ -37,8 +38,13 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     let now_ms = node.clock.now_ms();
     let tracker = node.activity.current_users(&node.cluster, now_ms);
 
+    // The report starts without topics, and with the time since which the tracker is complete.
     let mut report = tracker.report();
-    // These fields tell the caller how complete this broker's part is.
+    // These fields tell the caller how complete this broker's part is. Each broker searches only some partitions for
+    // dependents, and `has_dependents` means that this one has searched all of its own. `leader_epochs` is a sum over
+    // the partitions of all brokers: if two reports differ in it, a partition has moved and may have been missed.
+    // `needs_tracking` means that a connector may use topics that its configuration does not name, and `status_topics`
+    // are the Kafka Connect status topics in which connectors were found.
     report.hides_users = query.with_users && only_principal.is_some();
     report.has_dependents = dependents.is_complete;
     report.needs_tracking = dependents.needs_tracking;
@@ -46,10 +52,12 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     report.status_topics = std::mem::take(&mut dependents.status_topics);
 
     for topic in topics {
+        // A topic that the tracker does not know is left out.
         let Some(mut used) = tracker.topic(topic.id, &is_listed) else { continue };
         add_local_state(context, &tracker, topic, &mut used);
         if query.with_dependents {
             let found = dependents.of_topics.remove(topic.name.as_str()).unwrap_or_default();
+            // `visible` adds the dependents that the metadata shows, and applies the caller's ACLs.
             used.dependents = dependents::visible(context, &image, &topic.name, found);
         }
         // A busy topic has a rate above zero.
@@ -73,7 +81,7 @@ pub(super) fn take_over(context: &Context, handover: &UsageHandover) -> Result<(
 
     let now_ms = node.clock.now_ms();
     let is_taken = node.activity.current_users(&node.cluster, now_ms).take_over(node.id, handover, now_ms);
-    // The tracker lacks one of the topics. The error tells the sender not to send the rest.
+    // `is_taken` is false if the tracker lacks one of the topics. The error tells the sender not to send the rest.
     if is_taken { Ok(()) } else { Err(ErrorCode::UnknownTopicId) }
 }
 
@@ -92,6 +100,7 @@ fn add_local_state(context: &Context, tracker: &UsageTracker, topic: &Topic, use
         bytes_of_replicas = replica_bytes(&local);
     }
 
+    // The growth is extrapolated from an earlier sample of the size, and is `None` until one is old enough.
     let growth = tracker.growth_per_day(topic.id, bytes_of_replicas, node.clock.now_ms());
     // Every replica grows, so the division makes the sum over all brokers count each record once.
     used.growth_per_day = growth.map(|growth| growth / topic.replication_factor().max(1) as i64);

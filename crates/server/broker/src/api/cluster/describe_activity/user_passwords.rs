@@ -12,14 +12,18 @@ use security::{Operation, Resource};
 use types::{ErrorCode, TimestampMs};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, PasswordReport, password_query, password_report};
 
-/// A query has at most 1,000 credentials, and a salt at most 1 KiB. The report is in memory twice while it is encoded.
+/// The approximate memory that the response can take. A query has at most 1,000 credentials, and a salt at most 1 KiB.
+/// The report is in memory twice while it is encoded.
 pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
     if request.has_password_query() { 2 << 20 } else { 0 }
 }
 
+/// Handles a request of Vltava's own API DescribeActivity that carries a password query. The query and the report are
+/// encoded in tagged fields.
 pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
     let rejected = |code: ErrorCode| DescribeActivityResponse { error_code: code.code(), ..Default::default() };
-    // A dry run often has a principal that may only read, so this is not logged as a denial.
+    // `would_allow` checks the ACLs without logging a denial, because `vltava apply --dry-run` often has a principal
+    // that may only read.
     if !context.would_allow(Operation::Alter, Resource::CLUSTER) {
         return rejected(ErrorCode::ClusterAuthorizationFailed);
     }

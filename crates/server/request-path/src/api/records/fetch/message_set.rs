@@ -28,6 +28,7 @@ impl MessageSet {
     /// Converts the records from `offset` on that fit into `max_bytes`. The first one is included even if it is larger.
     ///
     /// A batch that is incomplete or corrupt ends the set. That is an error only if nothing precedes the batch.
+    /// `limit` is the maximum decompressed size of one batch.
     pub(super) fn convert(
         stored: &[u8],
         offset: Offset,
@@ -69,7 +70,7 @@ impl MessageSet {
         Ok(flow)
     }
 
-    /// Breaks if the record does not fit.
+    /// Appends a record of `batch` as one message, in the layout above. Breaks if it does not fit into `max_bytes`.
     fn add_record(&mut self, batch: &BatchView<'_>, record: RecordView<'_>) -> ControlFlow<()> {
         let offset = batch.base_offset().saturating_add(record.offset_delta.into());
         // The first batch can begin before the fetch offset.

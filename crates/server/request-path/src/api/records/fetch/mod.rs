@@ -12,6 +12,8 @@
 //! of the work memory. So a fetch allocates for a single partition only if it copies up to 16 KiB from the file, or if
 //! it sends a follower the gap limits of a compacted or mirrored topic. The batch headers of a fetch that waits for
 //! `fetch.min.bytes` are not checked again until it responds.
+//!
+//! A *tail cache* keeps a log's latest batches in memory. *Gap limits* are the offsets below which a log may have gaps.
 
 mod consumer;
 mod follower;
@@ -33,9 +35,12 @@ use crate::request::{Context, Outcome};
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
 /// Remote records are in memory, so a response takes no further ones once it has this many bytes.
 pub(crate) const MAX_REMOTE_BYTES: usize = 4 * 1024 * 1024;
-/// A request may list this many partitions, and twice those that exist. An entry takes many times its bytes in memory.
+/// A request may list this many partitions more than twice the number in the cluster. An entry takes many times its
+/// bytes in memory.
 const MAX_UNKNOWN_PARTITIONS: usize = 100_000;
 
+/// Passes the request to the handler for followers or for consumers. A request beyond `MAX_UNKNOWN_PARTITIONS` gets no
+/// response, and its connection is closed.
 pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
     let partitions = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if exceeds_partition_limit(&context, partitions) {
@@ -68,6 +73,7 @@ fn close_connection(context: &Context) -> Outcome<FetchResponse> {
 
     // This counts the rejection for the broker's report on its limits.
     context.node.surveyed.rejections.note(&state_machine::limits::FETCH_PARTITIONS);
+    // `left_out` is the number of lines that the rate limit has suppressed.
     LINE.log(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();
         tracing::info!(connection, left_out, "closed a connection: the fetch request lists more partitions than exist");

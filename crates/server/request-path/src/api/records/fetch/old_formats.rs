@@ -48,13 +48,17 @@ struct Conversion {
     wanted: HashMap<(Str, i32), Wanted>,
 }
 
-/// Runs an ordinary consumer's fetch, and converts its records. It fetches again while they yield no message.
+/// Runs an ordinary consumer's fetch, and converts its records to messages of the old format. Transaction markers and
+/// emptied batches yield no message, so it fetches again behind those, up to `MAX_READS` times.
 pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outcome<FetchResponse> {
+    // A request that names far more partitions than the cluster has is rejected by closing its connection.
     if exceeds_partition_limit(&context, request.topics.iter().map(|topic| topic.partitions.len()).sum()) {
         return close_connection(&context);
     }
+    // The fetch is a consumer's, whatever its replica id.
     request.replica_id = NO_NODE;
 
+    // The request has been translated to a newer version, and `sent_version` is the client's own.
     if context.sent_version() < ORDERED_SINCE {
         rotate(&mut request.topics, &context.node.random);
         for topic in &mut request.topics {
@@ -70,6 +74,8 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
     loop {
         conversion.set_offsets(&mut request);
         reads += 1;
+        // `Throttle` wraps the outcome of a client that has exceeded its quota. `and_pause` wraps the final outcome
+        // again.
         let (outcome, throttle) = match consumer::handle(&context, request.clone()).await {
             Outcome::Throttle(outcome, throttle) => (*outcome, throttle),
             outcome => (outcome, Duration::ZERO),
@@ -88,18 +94,18 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
             (conversion, response, must_read_again)
         });
         match converted.await {
-            // The read has to continue behind skipped batches.
+            // The read has to continue behind skipped batches. This response is dropped, and the other partitions are
+            // read again at their old offsets.
             Ok((advanced, _, true)) if reads < MAX_READS => conversion = advanced,
             Ok((_, response, _)) => return Outcome::Respond(response).and_pause(throttle),
-            // The blocking task has not finished.
+            // The conversion has panicked, or the node is stopping.
             Err(_) => return Outcome::Close,
         }
     }
 }
 
-/// The budget goes to the first partitions, and only the first with records can exceed its requested size. In a fixed
-/// order, a busy partition could therefore stop the others.
-/// So each request starts at a random one.
+/// Makes each request start at a random item. The budget goes to the first partitions, and only the first with records
+/// can exceed its requested size. In a fixed order, a busy partition could therefore stop the others.
 fn rotate<T>(items: &mut [T], random: &Random) {
     let first = random.next_u64() as usize % items.len().max(1);
     items.rotate_left(first);
@@ -129,6 +135,7 @@ impl Conversion {
         Conversion {
             node: context.node.clone(),
             magic: u8::from(context.sent_version() >= FORMAT_1_SINCE),
+            // `copy_budget` is how many bytes of records one response may hold in memory.
             max_bytes: copy_budget(&context.node).min(request.max_bytes.max(1) as usize),
             wanted,
         }
@@ -181,7 +188,8 @@ impl Conversion {
                 }
             }
         }
-        // At the end of the log, the next read waits for new records, so that the consumer does not spin.
+        // Read again if records follow the skipped batches, or if the response would be empty. At the end of the log,
+        // that read waits for new records, so that the consumer does not spin.
         has_records_behind_skip || (has_skipped && total_bytes == 0)
     }
 }

@@ -14,6 +14,7 @@ const MAX_COPIED_BYTES: u32 = 16 * 1024;
 
 /// How many bytes of records one response may hold in memory. The rest is sent from the files.
 pub(super) fn copy_budget(node: &Node) -> usize {
+    // `small_limit` is one thread's share of the work memory.
     node.memory.work.small_limit().bytes() / 2
 }
 
@@ -61,6 +62,8 @@ impl PartitionResult {
     #[inline(always)]
     pub(super) fn into_response(self, partition_index: i32, slices: &mut Slices) -> PartitionResponse {
         match self {
+            // `records` fails if the segment cannot be read. `aborted` is set only for a `read_committed` consumer, and
+            // `preferred_replica` only if the consumer should fetch from that follower.
             PartitionResult::Read(read) => match slices.records(read.data) {
                 Ok(records) => PartitionResponse {
                     partition_index,
@@ -154,6 +157,7 @@ impl Slices {
         }
 
         let records = Records::Deferred { index: self.deferred.len() as u32, length: slice.length };
+        // The response is sent from the file, so the bytes in memory are released.
         self.deferred.push(FileSlice { bytes: None, ..slice });
         Ok(records)
     }

@@ -29,6 +29,7 @@ pub(super) fn authorize(context: &Context, request: &ProduceRequest) -> Authoriz
     topics
 }
 
+/// Finds one topic of the request among the local replicas, and checks that the client may write to it with `acks`.
 /// The checks are in Kafka's order, because a request that fails several gets the first error.
 fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> AuthorizedTopic {
     let has_id = context.version() >= TOPIC_IDS_SINCE;
@@ -38,10 +39,12 @@ fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> Authorized
     let topic = match context.allowed_topic(key, Operation::Write, data.partition_data.len()) {
         Ok(topic) => topic,
         Err(Unavailable::Denied) => return Err(ErrorCode::TopicAuthorizationFailed),
+        // This broker has no replica of the topic, which may or may not exist elsewhere.
         Err(Unavailable::NotHere) => return Err(missing_topic_error(context, data, has_id)),
     };
     check_writable(context, topic.name())?;
 
+    // The valid values are -1 (all), 0 and 1. The error is reported for each partition, hence the check here.
     if !matches!(acks, -1..=1) {
         return Err(ErrorCode::InvalidRequiredAcks);
     }
@@ -54,6 +57,7 @@ fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> Authorized
 fn missing_topic_error(context: &Context, data: &TopicData, has_id: bool) -> ErrorCode {
     let unknown = if has_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
 
+    // A request by id has an empty name, and gets the same error with or without the permission.
     if !context.allows_partitions(Operation::Write, &data.name, data.partition_data.len()) {
         return if has_id { unknown } else { ErrorCode::TopicAuthorizationFailed };
     }
@@ -65,12 +69,14 @@ fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
     if types::is_internal(name) && !may_write_internal(context, name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    // This topic lists the remote segments, so only brokers and Kafka's admin tools may write to it.
+    // This topic lists the remote segments, so only brokers and Kafka's admin tools may write to it. The client id only
+    // prevents mistakes: it takes ACLs to stop a client that imitates them.
     if name == CATALOG_TOPIC {
         let may_produce = catalog_topic::may_produce(context.client_id());
         return if may_produce { Ok(()) } else { Err(ErrorCode::InvalidTopicException) };
     }
 
+    // A cluster that rehearses a restore only reads the bucket, and accepts no records.
     let is_rehearsing_restore = context.node.broker().partitions.store().is_read_only.load(Ordering::Relaxed);
     if is_rehearsing_restore { Err(ErrorCode::PolicyViolation) } else { Ok(()) }
 }

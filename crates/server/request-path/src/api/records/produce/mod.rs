@@ -57,23 +57,27 @@ use self::transaction::verify_transaction;
 use crate::api::first_poll::FirstPoll;
 use crate::request::{Context, Outcome};
 
-/// A partition that fails in one step keeps its error, and the later steps skip it.
+/// Runs the steps of a Produce request. The outcome is a response or, with `acks=0`, none or a closed connection.
 pub(crate) async fn handle(
     mut context: Context,
     request: ProduceRequest,
     first_poll: FirstPoll,
 ) -> Outcome<ProduceResponse> {
-    // `first_poll` lets the request share its write with those that arrived with it, as long as it has not waited.
+    // `order` tracks the request's position among those of its connection, and whether it has waited. Until it waits,
+    // `first_poll` lets it share its write with the requests that arrived with it.
     let mut order = RequestOrder::of(&context.session, first_poll);
+    // This waits only while a controlled shutdown moves this broker's leaderships.
     order.wait_for_leader_handover(&context).await;
 
     let authorized = authorize(&context, &request);
+    // For transactional batches, this may wait for the coordinator to confirm that their partitions are in the
+    // transaction.
     let verified = verify_transaction(&context, &request, authorized, &mut order).await;
 
     // Queuing assigns the offsets. Nothing waits in it, so the requests of a connection keep their order.
     let mut queued = queue_batches(&context, request, verified);
     // A batch is deferred while its schema is looked up, or while it would overtake an earlier retry of its producer.
-    // This wait is rare, so its state is boxed.
+    // `wait_for_schemas` handles both. This wait is rare, so its state is boxed.
     if queued.deferred.is_some() {
         Box::pin(queued.wait_for_schemas(&context, &mut order)).await;
     }

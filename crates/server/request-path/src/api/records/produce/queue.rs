@@ -67,8 +67,9 @@ pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified
 }
 
 impl Queued {
-    /// Handles one topic's batches. `guards` has the result of verifying the transaction for each partition that needs
-    /// it.
+    /// Queues, defers or rejects one topic's batches. `topic` is an error if the topic is rejected as a whole, for
+    /// example by the authorizer. `guards` has the result of verifying the transaction with its coordinator, for each
+    /// partition that needs it.
     fn add_topic(&mut self, context: &Context, topic: &AuthorizedTopic, data: TopicData, guards: &Guards) {
         let partition_count = data.partition_data.len();
         self.results.add_topic(data.name, data.topic_id, partition_count);
@@ -83,30 +84,38 @@ impl Queued {
                 // Null records are treated as empty ones, which the validation rejects.
                 _ => Bytes::new(),
             };
+            // The slot identifies the batch's result in the response. `Sequence::of` reads an idempotent producer's id,
+            // epoch and base sequence from the batch.
             let slot = self.results.add_partition(data.index, Sequence::of(&records));
+            // `None` if the topic is rejected, or if this broker has no usable replica of the partition.
             let partition = replicas.as_ref().and_then(|replicas| replicas.get(data.index));
             let guard = guards.of(slot.position);
             if let Some(partition) = partition {
-                // If this producer's earlier batch was rejected, the log must know that before it gets a later one.
+                // A log accepts any sequence number from an unknown producer. So if this producer's earlier batch was
+                // rejected, the log must know that before it gets a later one.
                 sequences::keep_order(context, &self.results, slot, partition, guard.is_err());
             }
 
             let code = match (topic, guard, partition) {
                 (Ok(topic), Ok(guard), Some(partition)) => {
-                    // Unless this connection has batches that their producer is about to retry, no batch can overtake
-                    // one.
+                    // `retry_order` has this connection's batches that their producer is about to retry. If there are
+                    // none, no batch can overtake one.
                     if context.session.retry_order().is_empty() {
                         self.add_batch(context, topic, partition, slot, &records, guard);
                     } else {
+                        // `add_in_turn` adds the batch only if it overtakes none of those. `unknown: None` means that
+                        // the batch waits for no schema lookup.
                         let batch = DeferredBatch { slot, partition: partition.clone(), records, guard, unknown: None };
                         self.add_in_turn(context, topic, batch);
                     }
                     continue;
                 }
+                // `why_missing` gives KAFKA_STORAGE_ERROR for an offline replica, and otherwise NOT_LEADER_OR_FOLLOWER.
                 (Ok(topic), Ok(_), None) => context.node.why_missing(topic.name(), data.index),
                 // The topic's error comes before that of the transaction.
                 (&Err(code), ..) | (_, Err(code), _) => code,
             };
+            // An error that only sends the client to fresh metadata does not count as a failure.
             counts.failed_produce.add(is_failure(code).into());
             self.results.reject(context, slot, partition.map(Arc::as_ref), code);
         }
@@ -124,6 +133,8 @@ impl Queued {
         records: &Bytes,
         guard: Option<VerificationGuard>,
     ) {
+        // `unknown` is what must be looked up in the Schema Registry. It is `None` for a batch that only waits behind
+        // another.
         let deferred =
             |unknown| DeferredBatch { slot, partition: partition.clone(), records: records.clone(), guard, unknown };
         if self.deferred.as_ref().is_some_and(|earlier| earlier.has(partition)) {
@@ -142,9 +153,11 @@ impl Queued {
         if let Some(conversion) = batch.conversion() {
             context.node.metrics.conversions.record(conversion);
         }
-        // Recompression can turn 100 bytes into 100,000 for each partition. Writing them at once limits the memory.
+        // Recompression can turn 100 bytes into 100,000 for each partition. Beyond a quarter of a thread's work memory,
+        // the batches are therefore written at once, which frees them.
         self.recompressed_bytes += batch.own_bytes();
         if self.recompressed_bytes > work.small_limit().bytes() / 4 {
+            // `readers` counts the fetches that the write wakes, which run before the Produce response is sent.
             partition.write_queued(context.session.readers());
         }
 

@@ -118,7 +118,8 @@ impl Results {
         self.set_error(context, slot, Some(partition), PartitionResponse { current_leader, ..error_result(code) });
     }
 
-    /// Replaces a partition's result with an error.
+    /// Replaces a partition's result with an error. `partition` is this broker's replica, or `None` if the batch was
+    /// rejected without one, as for an unknown topic.
     fn set_error(
         &mut self,
         context: &Context,
@@ -130,10 +131,10 @@ impl Results {
             // The client still counts as a producer of the topic in the traffic statistics.
             context.count_rejected(partition);
         }
-        // This includes written batches: a truncation can remove one, and this broker can lead again before the next
-        // arrives.
-        // The connection remembers an idempotent producer's error, so that it can repeat it for the batches behind this
-        // one.
+        // The connection remembers an idempotent producer's retriable error for a time that depends on the request's
+        // timeout. If a later batch is out of order because of it, `note_error` puts that earlier code into `error`, so
+        // that the producer retries both. This includes written batches: a truncation can remove one, and this broker
+        // can lead again before the next arrives.
         if let Some(batch) = self.idempotent_batch(slot) {
             sequences::note_error(context, batch, partition, &mut error, tasks::millis(self.timeout_ms));
         }
@@ -171,6 +172,7 @@ impl Results {
 
         let mut response = ProduceResponse { responses: self.topics, ..ProduceResponse::default() };
         if self.has_error {
+            // This names the new leader of each partition that has moved, and adds those leaders' addresses (KIP-951).
             leader_hints::add_to_produce(context, &mut response);
         }
         Outcome::Respond(response)

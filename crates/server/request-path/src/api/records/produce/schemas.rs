@@ -73,6 +73,7 @@ impl Queued {
             Admission::Now => return self.add_batch(context, topic, partition, *slot, records, *guard),
             // The earlier batches are passing again, so this one waits for them instead of failing.
             Admission::Soon => return self.deferred.get_or_insert_default().early.push(batch),
+            // An earlier batch must be retried first, so this one is rejected below.
             Admission::Later => {}
             Admission::LaterAndReordered => self.deferred.get_or_insert_default().delays_response = true,
         }
@@ -80,18 +81,20 @@ impl Queued {
         self.reject(context, topic, partition, *slot, records, &SchemaError::BehindRetry.into());
     }
 
-    /// Queues or rejects every deferred batch. `order` controls whether the connection starts its later requests
-    /// meanwhile.
+    /// Queues or rejects every deferred batch. Queuing a batch gives it its offsets and adds it to its partition's next
+    /// write. `order` controls whether the connection starts its later requests meanwhile.
     pub(super) async fn wait_for_schemas(&mut self, context: &Context, order: &mut RequestOrder<'_>) {
         order.block_later_requests();
         let began = tasks::now();
-        // The other half of the timeout is left for replication.
+        // The other half of the request's timeout is left for replication.
         let deadline = began + (tasks::millis(self.results.timeout_ms()) / 2).clamp(MIN_WAIT, MAX_WAIT);
         let mut lookups = RequestLookups::until(deadline);
 
-        // A batch with very many schemas takes several rounds. Each one adds to the cache, or ends at the deadline.
+        // A round can defer a batch again: an early retry whose turn has not come, or a batch with very many schemas,
+        // whose lookups take several rounds. The deadline ends both.
         while let Some(deferred) = self.deferred.take() {
-            // These have their offsets, so other producers' batches must not wait behind them.
+            // This request's queued batches have their offsets. They are written now, so that other producers' batches
+            // do not wait behind them during the lookups.
             for entry in &self.batches {
                 // `readers` counts the fetches that the write wakes, which run before this connection's responses.
                 entry.partition.write_queued(context.session.readers());
@@ -102,7 +105,10 @@ impl Queued {
             }
 
             if batches.is_empty() && !early.is_empty() {
-                // Only `retry_order` keeps later requests from overtaking now, and it knows just the early batches.
+                // Only early retries are left, and the batches that they must follow may be in later requests. So the
+                // connection may start those during this interval, and its `retry_order` keeps their other batches from
+                // overtaking. That would not protect a batch that waits for a lookup. `is_alone` is false if a later
+                // request then waits to queue its batches.
                 let is_alone = order.admit_later_requests(TURN_INTERVAL).await;
                 self.retry_early(context, early, is_alone, tasks::now() < deadline.min(began + TURN_TIMEOUT));
                 continue;
@@ -123,6 +129,7 @@ impl Queued {
             for (batch, result) in batches.into_iter().zip(results) {
                 self.resume(context, batch, result);
             }
+            // The early retries are left for the next round.
             if !early.is_empty() {
                 self.deferred.get_or_insert_default().early = early;
             }
@@ -151,6 +158,7 @@ impl Queued {
     fn resume(&mut self, context: &Context, batch: DeferredBatch, looked_up: Result<(), SchemaError>) {
         let topic = self.topic_of(&batch);
         let DeferredBatch { slot, partition, records, guard, .. } = batch;
+        // With true, `keep_order` would record this batch as rejected, because its transaction failed the verification.
         let is_unverified = false;
         // During the wait, the log may have forgotten that it has rejected an earlier batch of this producer.
         sequences::keep_order(context, &self.results, slot, &partition, is_unverified);

@@ -1,7 +1,10 @@
 //! Keeps an idempotent producer's batches in order after one of them has failed with a retriable error.
 //!
-//! `request/rejected_batches.rs` explains the two dangers. While the connection has no such error, each function
-//! returns at once.
+//! The producer sends further batches until it reads that error. A log that does not know the producer must not accept
+//! one of them first. Nor may one fail with OUT_OF_ORDER_SEQUENCE_NUMBER, after which librdkafka takes a new epoch, in
+//! which no log recognizes the batches that it retries.
+//!
+//! `context.session` is the connection. While it has no such error, each function returns at once.
 
 use std::time::Duration;
 
@@ -28,8 +31,8 @@ pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, parti
 
     let log = partition.log();
     let Sequence { producer_id, base, .. } = batch.sequence;
-    // The connection knows of an earlier rejected batch, but the log does not. The record makes the log reject an
-    // unknown producer's later batches until that one arrives again.
+    // The connection knows of an earlier rejected batch, but the log does not. Once the rejection is recorded, the log
+    // rejects an unknown producer's later batches until that one arrives again.
     if let Some(earlier) = rejected.predecessor(batch, context.node.clock.monotonic())
         && !log.may_follow_rejected_batch(producer_id, base)
     {
@@ -63,6 +66,7 @@ pub(super) fn error_code(context: &Context, results: &Results, slot: Slot, error
 
 /// Remembers a batch's retriable error, and repeats it for the later batches that it has put out of order.
 /// `timeout` is the request's timeout, which bounds how long the producer may take to read the error.
+/// `partition` is `None` if the batch was rejected without a replica.
 pub(super) fn note_error(
     context: &Context,
     batch: SentBatch,
@@ -76,9 +80,12 @@ pub(super) fn note_error(
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::OutOfOrderSequenceNumber => {
             let Sequence { producer_id, base, .. } = batch.sequence;
+            // The log can know of a failed write before the connection does, whose result arrives only after the next
+            // batch is queued.
             let log_has_rejected =
                 partition.is_some_and(|partition| partition.log().may_follow_rejected_batch(producer_id, base));
-            // Without an earlier rejection that explains it, the batch is really out of order and keeps its code.
+            // `explain` returns the retriable error of the earlier batch. Without one, the batch is really out of order
+            // and keeps its code.
             if let Some(code) = rejected.explain(batch, log_has_rejected, now) {
                 result.error_code = code.code();
                 result.error_message = Some("an earlier batch of this producer must be retried first".into());

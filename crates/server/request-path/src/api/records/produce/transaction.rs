@@ -32,7 +32,8 @@ pub(super) struct Verified {
     pub(super) guards: Guards,
 }
 
-/// The results of the partitions that needed a verification, sorted by position.
+/// The results of the partitions that needed a verification, sorted by position. A `Position` has the indexes of the
+/// topic and the partition in the request.
 #[derive(Default)]
 pub(super) struct Guards(Vec<(Position, Result<VerificationGuard, ErrorCode>)>);
 
@@ -97,6 +98,7 @@ async fn verify(
     topics: &[AuthorizedTopic],
     order: &mut RequestOrder<'_>,
 ) -> Result<Guards, ErrorCode> {
+    // Without an id, there is nothing that an ACL could authorize.
     let Some(transactional_id) = &request.transactional_id else {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     };
@@ -108,6 +110,7 @@ async fn verify(
     // added them.
     let inclusion = Inclusion::of_produce(context.version());
     let mut guards = Guards::default();
+    // This puts the errors of single partitions into `guards`, in the order of their positions.
     let (producer, unverified) = begin_verifications(request, topics, inclusion, &mut guards)?;
     let Some(producer) = producer.filter(|_| !unverified.is_empty()) else { return Ok(guards) };
 
@@ -115,8 +118,10 @@ async fn verify(
     for entry in &unverified {
         asked.entry(entry.topic.clone()).or_default().insert(entry.partition.number());
     }
-    // The connection's later requests must not overtake this one while it waits.
+    // The connection's later requests must not overtake this one while it waits, or their batches would be appended
+    // out of sequence.
     order.block_later_requests();
+    // `include` queries the transaction's coordinator, on this broker or another, and has a code for each partition.
     let included = include(&context.node, transactional_id, producer, asked, inclusion).await;
 
     for entry in unverified {

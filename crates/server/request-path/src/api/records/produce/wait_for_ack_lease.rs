@@ -52,8 +52,8 @@ pub(super) async fn wait_for_ack_lease(context: &Context, batches: &mut Vec<Pend
         let undecided = &batches[index];
         rejecting_checks = if is_rejecting_writes(undecided) { rejecting_checks + 1 } else { 0 };
         let pause = backoff.next_delay(context.node.random.next_u64());
-        // Nothing signals a renewal of the lease, so the wait ends after the pause. The next check decides in both
-        // cases.
+        // Replication or the end of this broker's leadership ends the wait early. Nothing signals a renewal of the
+        // lease, so the pause limits the wait. Either way, the next check decides.
         tasks::timeout(pause, undecided.partition.wait_for_ack_lease_state(undecided.records)).await;
     }
 }
@@ -61,13 +61,15 @@ pub(super) async fn wait_for_ack_lease(context: &Context, batches: &mut Vec<Pend
 /// Whether the partition would reject a new `acks=1` write, because this broker does not lead it or may have been
 /// replaced.
 fn is_rejecting_writes(batch: &Pending) -> bool {
+    // These are the arguments of a producer's `acks=1` write: it is not tied to one period of leadership, and does not
+    // need `min.insync.replicas`.
     let any_term = None;
     let needs_isr = false;
     batch.partition.term_to_append(any_term, needs_isr).is_err()
 }
 
-/// Removes the batches that fail, and returns the index of one that must wait. `give_up` may end a batch's wait with an
-/// error.
+/// Checks all batches once. Removes those that fail, and returns the index of the first that must wait. `give_up` may
+/// end a batch's wait with an error.
 fn first_undecided(
     context: &Context,
     batches: &mut Vec<Pending>,
@@ -79,12 +81,15 @@ fn first_undecided(
     let mut undecided = None;
 
     batches.retain(|batch| {
-        // `Some` is the batch's final error code, and `None` means that it must wait.
+        // `Some` is the batch's final error code, and `None` means that it must wait. `ErrorCode::None` means that no
+        // other leader can lack its records, for example because the lease holds. `batch.records` has the batch's end
+        // offset, and the period of leadership in which it was appended.
         match batch.partition.ack_lease_state(batch.records, now).or_else(|| give_up(batch)) {
             // A batch that passes stays in the list, so that the final check covers all batches at one moment.
             Some(ErrorCode::None) => {}
             Some(code) => {
-                // The batch stays in the log, but the error replaces its result.
+                // The batch stays in the log, but the error replaces its result at `slot`, its position in the
+                // response.
                 results.revoke(context, batch.slot, &batch.partition, code);
                 return false;
             }

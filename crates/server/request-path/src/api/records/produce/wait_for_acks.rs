@@ -6,6 +6,7 @@
 //!    (`replica-manager/partition/replica_fetches.rs`).
 //! 2. For an fsync, if `vltava.durability` or the topic requires one.
 //! 3. For the acknowledgement lease, if a replica that lacks the batch could become leader (`wait_for_ack_lease.rs`).
+//!    While the lease holds, the controller cannot have elected another leader.
 //!
 //! `Partition::wait_for_isr_and_disk` in `replica-manager/partition/ack_conditions.rs` is the rule for the first two.
 //!
@@ -78,6 +79,8 @@ impl AppendedRequest {
 
     /// True in the usual case of `acks=1`: no batch waits for the ISR or an fsync, and the lease holds.
     fn is_ready(&mut self, context: &Context) -> bool {
+        // `check_ack_lease` returns true if no batch must wait for the lease. A batch that fails it gets its error in
+        // `results` and leaves `pending`.
         !self.pending.iter().any(Pending::needs_isr_or_disk)
             && check_ack_lease(context, &mut self.pending, &mut self.results)
     }
@@ -85,6 +88,7 @@ impl AppendedRequest {
     /// Runs the three waits, and replaces the result of each batch that fails one.
     async fn wait(&mut self, context: &Context) {
         let timeout_ms = self.results.timeout_ms();
+        // A timeout of 0 or less gives the current time.
         let deadline = context.node.deadline_in(timeout_ms);
         // The purgatory is only a metric here: it counts the requests that wait, and the waits that time out.
         let purgatory = &context.node.metrics.produces;
@@ -95,7 +99,8 @@ impl AppendedRequest {
         Partition::begin_syncs(unsynced.map(|pending| (&pending.partition, pending.records.end)));
 
         for pending in self.pending.iter().filter(|pending| pending.needs_isr_or_disk()) {
-            // The fetch that commits a request's first batch usually commits the others too.
+            // The fetch that commits a request's first batch usually commits the others too. A committed batch that
+            // needs no fsync skips the wait.
             if pending.partition.is_safely_replicated(pending.records) {
                 continue;
             }
@@ -108,10 +113,13 @@ impl AppendedRequest {
                 purgatory.expire();
             }
             if !code.is_none() {
+                // This replaces the batch's successful result with the error.
                 self.results.revoke(context, pending.slot, &pending.partition, code);
             }
         }
 
+        // All batches pass the lease in one check, so that a wait for one does not outdate the result of another.
+        // `check_ack_lease` returns false if any of them must wait.
         self.pending.retain(|pending| pending.needs_lease);
         if !check_ack_lease(context, &mut self.pending, &mut self.results) {
             Box::pin(wait_for_ack_lease(context, &mut self.pending, &mut self.results)).await;

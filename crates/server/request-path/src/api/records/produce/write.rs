@@ -31,6 +31,7 @@ impl Queued {
             Progress::Waited(postponed) => {
                 // The connection's shared write is over, so this request writes its own batches.
                 for entry in &self.batches {
+                    // `readers` collects the waiting fetches of consumers and followers that the write wakes.
                     entry.partition.write_queued(session.readers());
                 }
                 // This guard has kept the connection from starting later requests, which could have overtaken the
@@ -39,20 +40,24 @@ impl Queued {
             }
         }
 
-        // The write has woken consumers and followers on this thread. They run first, because the rest of this request
-        // would delay them.
+        // The write has woken consumers and followers on this thread. `over` returns once their fetches have run. They
+        // go first, because the rest of this request would delay them.
         session.readers().over().await;
         self.into_appended(context)
     }
 
-    /// Enters the outcome of each batch's write in the response and the metrics.
+    /// Enters the outcome of each batch's write in the response and the metrics. The result also lists the batches that
+    /// must still wait for replication, an fsync or the leader's lease.
     fn into_appended(self, context: &Context) -> AppendedRequest {
         let Queued { topics, batches, results, options, .. } = self;
         let mut appended = AppendedRequest::new(results, batches.len());
         let mut totals = TopicTotals::default();
 
+        // `slot` says where the batch's result goes in the response, and has its topic's index in the request. `bytes`
+        // is the size that the producer sent.
         for QueuedEntry { slot, partition, batch, bytes } in batches {
-            // The batches are in the request's order, so those of a topic are usually adjacent.
+            // The batches are in the request's order, so those of a topic are usually adjacent. The metrics are updated
+            // whenever the topic changes.
             if slot.position.topic != totals.topic {
                 totals.add_to_metrics(context, &topics);
                 totals = TopicTotals { topic: slot.position.topic, ..TopicTotals::default() };
@@ -92,6 +97,7 @@ fn note_requirements(
 
     // -1 is `acks=all`.
     let needs_isr = options.acks == -1;
+    // `vltava.durability` can require an fsync for `acks=all`, and `flush.messages` and `flush.ms` for any request.
     let needs_disk = partition.awaits_disk(needs_isr, options.now_ms);
     // The term identifies the unbroken period of leadership in which the batch was appended.
     let records = Unacknowledged { term: batch.term, end: batch.end_offset, needs_isr, needs_disk };

@@ -31,10 +31,11 @@ const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
 pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     let image = context.node.cluster.image();
     let exists = image.topic(CHANGE_HISTORY).is_some();
-    // The key is set for this broker alone, so the cluster-wide default has no effect on it.
+    // `is_enabled` is this broker's value of the key. `is_overridden` means that the key is set for this broker alone,
+    // so that the cluster-wide default has no effect on it.
     let is_overridden = image.config(&ConfigResource::broker(context.node.id), key!("vltava.history.enable")).is_some();
     let mut page = ChangePage { is_enabled: context.keeps_history(), is_overridden, exists, ..ChangePage::default() };
-    // The broker has changes that it fails to write.
+    // This is true while the broker has changes that it fails to write.
     page.is_stalled = context.node.activity.changes.is_stalled.load(Ordering::Relaxed);
     let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
     let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|partition| partition.is_leader()) else {
@@ -118,7 +119,8 @@ fn read_before(partition: &Arc<Partition>, mut end: Offset, since_ms: Option<Tim
     stored
 }
 
-/// Adds the changes below `end` in the batch with the offset before it. Returns the batch's base offset, time and size.
+/// Reads the batch that contains the offset `end - 1`, and adds its changes below `end`. Returns the batch's base
+/// offset, time and size.
 fn read_batch(
     partition: &Partition,
     end: Offset,
@@ -148,16 +150,19 @@ fn read_batch(
 }
 
 /// Returns a change without the values and the author that the caller may not see, or `None` if it may not see the
-/// change at all. With `only_principal`, all other authors are hidden.
+/// change at all. The values are `before` and `after`: what the change has replaced, and what it has set. With
+/// `only_principal`, all other authors are hidden. `would_allow` checks the ACLs without counting a denial.
 fn visible_part(context: &Context, mut change: Change, only_principal: Option<&str>) -> Option<Change> {
     let connector_group = format!("connect-{}", change.name);
     let resource = match change.kind.as_str() {
-        // Every caller sees a gap, but not always the principal that has reported it.
+        // A gap is an entry which says that changes may be missing. Every caller sees it, but not always the principal
+        // that has reported it.
         kind::GAP if only_principal.is_some() => return Some(Change { reported_by: None, ..change }),
         kind::GAP => return Some(change),
         kind::TOPIC => Resource::topic(&change.name),
         kind::GROUP => Resource::group(&change.name),
-        // The rule of Connect's REST API.
+        // As in Connect's REST API, the group `connect-NAME` stands for the connector, and Alter on the cluster also
+        // gives access to it.
         kind::CONNECTOR if !context.would_allow(Operation::Alter, Resource::CLUSTER) => {
             Resource::group(&connector_group)
         }
@@ -168,25 +173,29 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
         return None;
     }
 
-    // Describe is enough for offsets, ACLs and credentials, as in the APIs that list them.
+    // Describe is enough for the values of offsets, ACLs, credentials and schemas, as in the APIs that list them. A
+    // change of a group's offsets is one that has a `topic`.
     let is_group_deletion = change.kind == kind::GROUP && change.action == action::DELETE;
     let needs_only_describe =
         change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
-    // A mirror's values name topics.
+    // A mirror's values name topics, so they need Alter on the cluster.
     let for_values = if change.kind == kind::MIRROR { Operation::Alter } else { Operation::DescribeConfigs };
     if is_group_deletion {
         // The keys of a deleted group's offsets start with their topic.
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
     } else if change.is_sum() {
-        // A sum counts requests that have no entry of their own.
+        // A sum is an entry that only counts requests which have no entry of their own.
         change.after = visible_sums(context, change.after);
     } else if change.kind == kind::CLUSTER && change.action.starts_with(action::ELECT) {
+        // The keys of an election's values are topic names.
         change.after.retain(|topic, _| may_describe_topic(topic));
     } else if !needs_only_describe && !context.would_allow(for_values, resource) {
         change.before.clear();
         change.after.clear();
     }
 
+    // These fields could identify the author too. `reported_by` is the principal of the service that has reported the
+    // change, and `claimed_user` is the user for whom the author claimed to act.
     if only_principal.is_some_and(|own| own != change.user) {
         HIDDEN.clone_into(&mut change.user);
         change.address.clear();

@@ -1,4 +1,4 @@
-//! The entries of the history that services report, and the heartbeats of their instances.
+//! The entries of the cluster's history of changes that services report, and the heartbeats of their instances.
 //!
 //! | The caller has | May report | The entry names |
 //! |---|---|---|
@@ -65,7 +65,8 @@ fn may_report(context: &Context) -> bool {
     context.is_service() || (may(Operation::Write) && may(Operation::Read))
 }
 
-/// Logs the denial. A service needs Describe on the cluster for its own work, so such a caller leaves a gap.
+/// Logs the denial and returns its error code. A caller with Describe on the cluster, which every service needs, may be
+/// a service whose changes are now missing. So the history also gets a gap, at most once an hour.
 fn reject(context: &Context) -> ErrorCode {
     // `allows` is called only because it writes the denial to the audit log.
     context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY));
@@ -75,12 +76,14 @@ fn reject(context: &Context) -> ErrorCode {
     ErrorCode::TopicAuthorizationFailed
 }
 
-/// Validates all changes of a report, and then queues them for the history's topic. It queues none if one is rejected.
+/// Validates all changes of a report, a JSON array, and queues them for the history's topic. One rejection queues none.
 fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
+    // While the history is off, a report is accepted and dropped.
     if !context.keeps_history() {
         return Ok(());
     }
     let may_report = may_report(context);
+    // A caller that may report only its own logins and reads cannot make the broker parse a large report.
     if !may_report && json.len() > MAX_ACCESS_REPORT_BYTES {
         return Err(reject(context));
     }
@@ -94,13 +97,15 @@ fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
         return Err(ErrorCode::InvalidRequest);
     }
     let queue = &context.node.activity.changes;
+    // Reports may fill only half of the queue, which leaves capacity for the node's own changes. The service keeps the
+    // changes and retries.
     if !queue.has_room() {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
 
-    // A service is a caller that the history trusts when it names another user.
+    // `is_service` holds for the first row of the table above, in which the history trusts the reported user.
     let is_service = context.is_service();
-    // Reported changes count against the budget of an ordinary user.
+    // The history limits how much each user may add. Reported changes count against an ordinary user's budget.
     let is_administrator = false;
     for change in changes {
         let entry =
@@ -151,6 +156,7 @@ fn of_report(context: &Context, mut change: Change, is_service: bool) -> Change 
         let at_ms = if is_service { change.at_ms } else { context.node.clock.now_ms() };
         change = Change { id: change.id, ..Change::gap(&cause, at_ms) };
     } else if !is_service {
+        // The entry names the caller and the current time, and shows the reported user as a claim.
         context.attribute(&mut change);
     }
 

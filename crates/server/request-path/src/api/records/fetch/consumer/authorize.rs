@@ -26,8 +26,8 @@ impl<'f> Authorized<'f> {
     /// Locks the session for a read.
     pub(super) fn lock(&self) -> MutexGuard<'f, Consumer> {
         let mut consumer = self.fetch.consumer.lock();
-        // Another request can use a session while this one waits, even that of another principal.
-        // `context.session` is this request's connection.
+        // Another request can use the fetch session while this one waits, even that of another principal. So the topics
+        // are authorized again if another connection has done so last. `context.session` is this request's connection.
         if consumer.partitions.authorized_for != self.fetch.context.session.id() {
             authorize_topics(self.fetch, &mut consumer.partitions);
         }
@@ -40,7 +40,8 @@ pub(super) fn authorize<'f>(fetch: &'f ConsumerFetch<'f>) -> Authorized<'f> {
     Authorized { fetch }
 }
 
-/// Updates each topic's access and its local replicas, and records the connection for which they hold.
+/// Updates each topic of the fetch session with the client's access to it, and with `local`, this broker's replicas of
+/// it. It records the connection for which that access holds. `context.session` is that connection.
 fn authorize_topics(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions) {
     let mut has_changed = false;
     for topic in partitions.topics.values_mut() {
@@ -50,9 +51,10 @@ fn authorize_topics(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitio
             topic.name = local.as_ref().map(|local| local.name().into());
         }
 
+        // The reference is weak, so that a fetch session does not keep a deleted topic's replicas alive.
         let local = local.as_ref().map_or_else(Weak::new, Arc::downgrade);
         let stays_allowed = matches!(access, Access::Allowed) && local.ptr_eq(&topic.local);
-        // Only the partitions of an allowed topic can be idle.
+        // Only the partitions of an allowed topic can be idle, so only the loss of access or of its replicas matters.
         has_changed |= matches!(topic.access, Access::Allowed) && !stays_allowed;
         topic.access = access;
         topic.local = local;
@@ -109,7 +111,8 @@ fn missing_topic_access(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> Acc
 
     let image = fetch.context.node.cluster.image();
     match (&topic.reference, image.topic(name)) {
-        // Another topic has the name now, so its partitions fail with INCONSISTENT_TOPIC_ID.
+        // Another topic has the name now. The partitions that it has fail with INCONSISTENT_TOPIC_ID, and the others
+        // with UNKNOWN_TOPIC_OR_PARTITION.
         (TopicRef::Id(id), Some(new)) if new.id != *id => Access::Recreated(new.partitions.len()),
         _ => Access::Rejected(ErrorCode::UnknownTopicOrPartition),
     }

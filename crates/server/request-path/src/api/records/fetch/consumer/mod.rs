@@ -28,16 +28,20 @@ use super::response::error_response;
 use crate::request::{Context, Outcome};
 
 pub(super) async fn handle(context: &Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    // This applies the request to its fetch session (KIP-227), and fails if the session rejects it.
     let fetch = match open_session(context, request) {
         Ok(fetch) => fetch,
         Err(code) => return error_response(code).into(),
     };
+    // This starts `max_wait_ms`. It first sleeps if the previous response has set a pause for this consumer, so that
+    // records accumulate and the responses become fewer and larger.
     let wait = Wait::begin(&fetch).await;
 
     let authorized = authorize(&fetch);
     let read = wait.read_until_ready(authorized).await;
 
-    // Both the wait and the quota can throttle the fetch: the wait does if there is no memory to park it.
+    // A throttled fetch gets a throttle time and no partitions. That happens if the bytes that were read exceed the
+    // client's quota, or if there was no memory to park the fetch while it waits.
     match read.and_then(charge_quota) {
         Ok(charged) => respond(charged),
         Err(throttled) => respond_empty(&fetch, throttled),

@@ -15,10 +15,13 @@ pub(super) struct Charged<'f> {
     pub(super) throttle_time: Duration,
 }
 
-/// Fails if the quota withholds the records.
+/// Charges the bytes of the read, which is the one that the response is built from. Fails if they exceed the quota, and
+/// then charges nothing. A read that follows no other traffic of the client is never withheld, because a batch larger
+/// than the quota could otherwise never be read.
 pub(super) fn charge_quota(read: FinalRead<'_>) -> Result<Charged<'_>, Throttled> {
     let fetch = read.fetch;
     let node = &*fetch.context.node;
+    // No quota applies to this client.
     let Some(quota) = fetch.quota() else { return Ok(Charged { read, throttle_time: Duration::ZERO }) };
 
     match node.quotas.fetched(quota, read.pass.bytes, node.clock.monotonic()) {

@@ -33,17 +33,20 @@ pub(super) struct Pass {
 
 /// Does one pass, and makes the partitions idle that have nothing new.
 pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions, purpose: Purpose) -> Pass {
+    // A fetch without partitions has nothing to wait for.
     let mut pass = Pass { is_urgent: partitions.is_empty(), ..Pass::default() };
     // Small reads are copied into this buffer, up to a limit for the whole response.
     let mut buffer = ReadBuffer::with_limit(copy_budget(&fetch.context.node));
 
-    // Returning false makes a partition idle.
+    // The closure runs for each active partition, and returning false makes that idle. `slot.wanted` has the parameters
+    // that the consumer has sent last for the partition, and `slot.sent` has its offsets in the last response.
     partitions.retain_active(|key, topic, slot, waiter| {
         let mut may_redirect = false;
         let result = match find_partition(fetch, topic, key.1) {
             Err(code) => PartitionResult::Failed { code, current_leader: None },
             Ok(partition) => {
-                // The watch precedes the read, so that no change is missed.
+                // When the partition changes, the watch makes it active and wakes the fetch through `waiter`. It
+                // precedes the read, so that no change is missed.
                 if !slot.watch.as_ref().is_some_and(|watch| watch.is_of(&partition)) {
                     slot.watch = Some(partition.watch(waiter, key));
                 }
@@ -54,7 +57,9 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
             }
         };
 
-        // A full response lists idle partitions too. An incremental one must have sent the offsets first.
+        // A partition that is read to its end becomes idle, and gets no result here. A full response lists it anyway,
+        // with the offsets in `slot.sent`. An incremental one (KIP-227) omits it, so there it stays active until the
+        // consumer has received its current offsets.
         let offsets = offsets_of(&result);
         let is_at_end = offsets.is_some_and(|offsets| slot.wanted.fetch_offset >= visible_end(fetch, offsets));
         if is_at_end && !may_redirect && (!fetch.is_incremental() || slot.sent == offsets) {
@@ -62,7 +67,7 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
             return false;
         }
 
-        // `is_cut` means that more records follow which this read could not take.
+        // An error or a redirection has no offsets. `is_cut` means that more records follow than this read could take.
         pass.is_urgent |= offsets.is_none() || matches!(&result, PartitionResult::Read(read) if read.is_cut);
         pass.bytes += result.record_bytes();
         pass.results.push((key, result));

@@ -33,6 +33,7 @@ pub(super) fn preferred(context: &Context, rack: &str, partition: &Partition, of
     }
 
     // The consumer must be able to reach the follower on the listener that it uses here.
+    // A `Follower` has the log's range and the time of catching up that the leader knows from that replica's fetches.
     let can_serve = |follower: &&Follower| {
         let broker = in_rack(follower.node);
         (follower.log_start..=follower.log_end).contains(&offset)

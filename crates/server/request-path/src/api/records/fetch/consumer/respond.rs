@@ -20,6 +20,7 @@ use crate::request::Outcome;
 /// The first version of Fetch that knows KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_SINCE: i16 = 6;
 
+/// `charged` is the final read, which the client's quota has admitted, with its throttle time.
 pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
     let FinalRead { fetch, mut consumer, pass } = charged.read;
     let mut slices = Slices::of(&fetch.context.node);
@@ -32,6 +33,7 @@ pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
     drop(consumer);
 
     let mut response = FetchResponse { session_id: keep_session(fetch), responses, ..FetchResponse::default() };
+    // A partition whose leader has changed gets the new leader and its address (KIP-951).
     leader_hints::add_to_fetch(fetch.context, &mut response);
     if fetch.context.version() < STORAGE_ERROR_SINCE {
         replace_storage_errors(&mut response);
@@ -56,6 +58,7 @@ fn replace_storage_errors(response: &mut FetchResponse) {
 pub(super) fn respond_empty(fetch: &ConsumerFetch<'_>, throttled: Throttled) -> Outcome<FetchResponse> {
     // The client still counts as a reader of its topics in the traffic statistics.
     for topic in fetch.consumer.lock().partitions.topics.values() {
+        // `local` has this broker's replicas of the topic, if any, and `access` is the result of the topic's checks.
         if let (Some(local), Access::Allowed) = (topic.local.upgrade(), &topic.access) {
             fetch.context.count_empty_fetch(local.id());
         }
@@ -71,20 +74,23 @@ fn keep_session(fetch: &ConsumerFetch<'_>) -> i32 {
 
     let session_id =
         if fetch.wants_session { sessions.begin(&fetch.consumer, node.clock.monotonic()) } else { fetch.session_id };
-    // Id 0 means no session. The broker limits the memory that connections keep instead.
+    // Id 0 means no session, also if `begin` could not start one. The connection then keeps the partitions, within
+    // the broker's limit on that memory.
     if session_id == 0 && sessions.admit_without_session(&fetch.consumer) {
         fetch.context.session.consumer().lock().without_session = Some(fetch.consumer.clone());
     }
     session_id
 }
 
-/// A full response has every partition of the request. An incremental one has those that changed.
+/// The topics of the response. A full response has every partition of the request. An incremental one has those that
+/// changed. `slices` collects the records that are sent from their files, instead of being copied into the response.
 fn topic_responses(
     fetch: &ConsumerFetch<'_>,
     partitions: &mut ConsumerPartitions,
     pass: Pass,
     slices: &mut Slices,
 ) -> Vec<TopicResponse> {
+    // A full fetch has the request's partitions in `listed`. An incremental one has only those that were read.
     let read_keys: Vec<SlotKey>;
     let keys = match &fetch.listed {
         Some(listed) => listed,
@@ -99,16 +105,20 @@ fn topic_responses(
     let mut topics = ResponseTopics::default();
     for keys in keys.chunk_by(|one, next| one.0 == next.0) {
         let Some(topic) = partitions.topics.get(&keys[0].0) else { continue };
+        // This adds the topic to the response if it is new, and returns its list of partitions.
         let responses = topics.partitions_of(&topic.reference);
         responses.reserve(keys.len());
 
         for &key in keys {
             let Some((_, result)) = results.next_if(|(next, _)| *next == key) else {
+                // An idle partition repeats the offsets of its last response, which are still current.
                 responses.extend(partitions.offsets(key).map(|offsets| idle_response(fetch, key.1, offsets)));
                 continue;
             };
             // A partition with records moves behind the others in the session, so that none starves.
             let moves_to_end = fetch.is_incremental() && result.record_bytes() > 0;
+            // `note_sent` remembers the offsets for the next fetch. It returns true for new offsets, records, an error
+            // or a redirection to a preferred replica.
             let has_changed = partitions.note_sent(key, offsets_of(&result), moves_to_end);
             if has_changed || !fetch.is_incremental() {
                 responses.push(result.into_response(key.1, slices));
@@ -136,11 +146,10 @@ fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offse
 fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pass: &Pass) {
     // All topics without a local replica share these counters.
     let unknown_topics = fetch.context.node.broker().partitions.elsewhere();
-    // Squared addresses, so that the sums of different topics differ.
+    // The fingerprint is a sum over the addresses of the topics. They are squared, so that different sets differ.
     let addresses = partitions.topics.values().map(|topic| topic.local.as_ptr().addr() as u64);
     let fingerprint = addresses.fold(0_u64, |sum, address| sum.wrapping_add(address.wrapping_mul(address)));
-    // A topic without new records counts as read only once in each sample interval, and when the set of topics changes.
-    // The fingerprint identifies that set.
+    // A topic without new records counts as read only once in each sample interval, and when the fingerprint changes.
     let is_first_fetch = fetch.context.is_first_fetch(fingerprint);
 
     for topic in partitions.topics.values() {
@@ -156,6 +165,7 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         let (topic_number, _) = results[0].0;
         let Some(topic) = partitions.topics.get(&topic_number) else { continue };
         let bytes: u64 = results.iter().map(|(_, result)| result.record_bytes() as u64).sum();
+        // An error that only sends the client to fresh metadata is not a failure.
         let has_failed =
             |result: &PartitionResult| matches!(result, PartitionResult::Failed { code, .. } if is_failure(*code));
         let failures = results.iter().filter(|(_, result)| has_failed(result)).count();
@@ -165,9 +175,10 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         counts.bytes_out.add(bytes);
         counts.failed_fetch.add(failures as u64);
         if let Some(local) = local.as_ref().filter(|_| bytes > 0) {
+            // The first call counts the bytes for the client's traffic, and the second for each partition's load.
             fetch.context.count_fetched(local, bytes);
             let served = results.iter().map(|((_, number), result)| (*number, result.record_bytes()));
-            fetch.context.count_served(local, served);
+            fetch.context.count_served(local, served, &fetch.rack);
         }
     }
 }

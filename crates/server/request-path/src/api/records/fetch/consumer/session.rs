@@ -24,10 +24,11 @@ pub(super) struct ConsumerFetch<'c> {
     /// 0 unless the fetch is incremental.
     pub(super) session_id: i32,
     pub(super) wants_session: bool,
-    /// The client has sent a replica id, but lacks ClusterAction.
+    /// The client has sent a replica id, but lacks ClusterAction, so all its topics are denied.
     pub(super) claims_to_be_replica: bool,
     /// Empty unless this broker sends consumers to followers.
     pub(super) rack: Str,
+    /// A follower may serve this fetch, because a leader can have sent the consumer here.
     pub(super) allows_follower: bool,
     pub(super) isolation: Isolation,
     pub(super) min_bytes: usize,
@@ -46,25 +47,28 @@ impl ConsumerFetch<'_> {
     }
 }
 
-/// Takes the request by value, because a parked fetch must not keep the connection's receive buffer.
+/// Applies the request to its fetch session, and fails if the session rejects it. Takes the request by value, because
+/// a fetch that waits for records must not keep the connection's receive buffer.
 pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<ConsumerFetch<'_>, ErrorCode> {
     let node = &*context.node;
     let broker = node.broker();
 
     // `context.session` is the connection, which keeps the partitions of a consumer without a fetch session.
     let mut kept = context.session.consumer().lock();
+    // `apply` returns the consumer's updated partitions, and those of the request unless the fetch is incremental.
     let (consumer, listed) =
         broker.fetch_sessions.apply(&request, context.version(), &mut kept, node.clock.monotonic())?;
     drop(kept);
 
-    // A response above the quota's burst would be withheld every time.
-    // So `max_bytes` is capped at that burst.
+    // The burst is the most bytes that the client's fetch quota allows at once. A larger response would be throttled
+    // and sent without its records every time, so `max_bytes` is capped there.
     let quotas = context.quotas();
     let quota = quotas.as_ref().and_then(|quotas| quotas.fetch_bytes.as_ref());
     let burst = quota.map_or(u32::MAX, |quota| node.quotas.fetch_room(quota));
     let max_bytes = (request.max_bytes.min(broker.max_fetch_bytes).max(0) as u32).min(burst);
 
-    // Session epoch 0 requests a new session. `rack` is copied out of the request's buffer.
+    // Session epoch 0 requests a new session. `detached` copies the rack out of the request's buffer. A `min_bytes`
+    // above `max_bytes` could never be reached, so it is capped too.
     Ok(ConsumerFetch {
         context,
         consumer,

@@ -47,14 +47,15 @@ impl<'f> Wait<'f> {
         let released = fetch.context.session.fetches_released();
 
         let next_read = fetch.consumer.lock().partitions.next_read.take();
+        // A fetch with a `min_bytes` of 0 wants its response at once, so it does not pause.
         if let Some(next_read) = next_read.filter(|&next_read| fetch.min_bytes > 0 && next_read > now) {
             tasks::sleep_until(next_read.min(deadline)).await;
         }
         Wait { deadline, released }
     }
 
-    /// Reads until the fetch has `min_bytes`, must respond for another reason, or expires. It fails if there is no
-    /// memory to park the fetch.
+    /// Reads until the fetch has `min_bytes`, must respond for another reason, or expires. If there is no memory to
+    /// park the fetch, it fails with the time for which the client is throttled instead.
     pub(super) async fn read_until_ready(self, authorized: Authorized<'f>) -> Result<FinalRead<'f>, Throttled> {
         let fetch = authorized.fetch;
         let node = &*fetch.context.node;
@@ -65,15 +66,21 @@ impl<'f> Wait<'f> {
         let mut parked = None;
 
         loop {
-            // A fetch that waits for many bytes wakes at every append, and must not check the same batches each time.
+            // A fetch that waits for many bytes wakes at every append, and must not check the same batch headers each
+            // time. An estimate only measures the records. With a `min_bytes` of 1, any record ends the wait, so an
+            // estimate would save nothing.
             let is_estimate = parked.is_some() && !is_expired && fetch.min_bytes > 1;
             let purpose = if is_estimate { Purpose::Estimate } else { Purpose::Send };
 
             let (waiter, partition_count) = {
+                // This locks the fetch session, and authorizes its topics again if another connection has used it
+                // meanwhile.
                 let mut consumer = authorized.lock();
                 let mut pass = read_active(fetch, &mut consumer.partitions, purpose);
-                // An urgent pass has an error, or more records than fit, so waiting would not improve it.
+                // A pass is one read of the partitions that may have something new. An urgent one has an error, or more
+                // records than fit, so waiting would not improve it.
                 if is_expired || pass.is_urgent || pass.bytes >= fetch.min_bytes {
+                    // The batches of an estimate were not checked, so they must not be sent.
                     if is_estimate {
                         pass = read_active(fetch, &mut consumer.partitions, Purpose::Send);
                     }
@@ -99,6 +106,7 @@ impl<'f> Wait<'f> {
                     node.metrics.fetches.expire();
                     is_expired = true;
                 }
+                // A later request on the connection has ended the wait. As at the deadline, one last read follows.
                 () = &mut released => is_expired = true,
                 () = waiter.changed() => {}
             }
@@ -116,6 +124,7 @@ pub(super) fn pause_after(fetch: &ConsumerFetch<'_>, pass: &Pass) -> Option<Dura
     }
 
     let with_records = pass.results.iter().filter(|(_, result)| result.record_bytes() > 0).count();
+    // `max_fetch_pause` is `vltava.fetch.pause.max.ms`.
     let pause = fetch.context.node.broker().max_fetch_pause.min(PAUSE_PER_PARTITION * listed as u32);
     (with_records > 1).then_some(pause)
 }

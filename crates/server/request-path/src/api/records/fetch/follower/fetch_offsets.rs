@@ -37,8 +37,8 @@ pub(super) fn acknowledge_fetch_offsets(mut fetch: ReplicaFetch<'_>) -> Acknowle
     AcknowledgedFetch { fetch, metadata_offset }
 }
 
-/// A slot is checked once for each request, and again after an error that newer metadata may resolve.
-/// Passes the fetch offsets of the unchecked slots to their partitions.
+/// Passes the fetch offsets of the unchecked slots to their partitions. A slot is checked once for each request, and
+/// again after an error that newer metadata may resolve.
 pub(super) fn acknowledge_unchecked(fetch: &mut ReplicaFetch<'_>, now: Duration) {
     let context = fetch.context;
     let node = &*context.node;
@@ -63,6 +63,7 @@ pub(super) fn acknowledge_unchecked(fetch: &mut ReplicaFetch<'_>, now: Duration)
 struct Acknowledger<'n> {
     node: &'n Node,
     follower: Follower,
+    /// Identifies the fetch's connection, so that the leader can tell when the follower has closed it.
     connection: u64,
     /// The follower is an active broker in its registered epoch, as it must be to join an ISR.
     is_eligible: bool,
@@ -74,20 +75,23 @@ struct Acknowledger<'n> {
 }
 
 impl Acknowledger<'_> {
-    /// Returns whether the follower is in the ISR.
+    /// Passes the slot's fetch offset to its partition, and returns whether the follower is in the ISR. An error
+    /// becomes that partition's error in the response. `changed` collects the session's slots whose partitions change.
     fn acknowledge(&self, slot: &mut Slot, changed: &Arc<ChangedSlots>) -> Result<bool, ReadError> {
+        // The subscription is the slot's reference to its partition, and is kept between fetches.
         let subscription = match slot.subscription.take() {
             Some(subscription) => subscription,
             None => self.subscribe(slot, changed)?,
         };
         let partition = &slot.subscription.insert(subscription).partition;
+        // `wanted` has what the follower has last sent for this partition.
         let wanted = &slot.wanted;
 
-        // A stopped follower is not proposed for an ISR that is large enough without it. The controller would reject
-        // it, and meanwhile the high watermark would wait for it.
+        // A stopped follower is not proposed for an ISR that has its minimum size (`required`) without it. The
+        // controller would reject it, and meanwhile the high watermark would wait for it.
         let is_unwanted =
             self.is_stopped && partition.replicas().is_some_and(|replicas| replicas.in_sync >= replicas.required);
-        // With another start, the follower lacks records or still has deleted ones.
+        // With another log start offset, the follower lacks records or still has deleted ones, so it may not join.
         let has_other_start = self.matches_log_starts && wanted.log_start_offset != partition.log_start();
 
         let fetch = FollowerFetch {
@@ -112,7 +116,8 @@ impl Acknowledger<'_> {
             TopicRef::Name(name) => broker.partitions.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
         };
         let partition = topic.partition(*number).ok_or_else(|| self.node.why_unreadable(topic.name(), *number))?;
-        // If consumers may read from followers, a new high watermark counts as a change too.
+        // `slot.number` identifies the slot in `changed`, and is not the partition number. With `selects_by_rack`,
+        // consumers may read from followers, so a new high watermark counts as a change too.
         Ok(partition.subscribe(changed, slot.number, broker.selects_by_rack))
     }
 }

@@ -26,6 +26,7 @@ use super::response::error_response;
 use crate::request::{Context, Outcome};
 
 pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    // This applies the request to the follower's fetch session, and fails with an error for the whole request.
     let fetch = match open_session(&context, request) {
         Ok(fetch) => fetch,
         Err(code) => return error_response(code).into(),
@@ -34,6 +35,8 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     // This moves the high watermarks, and so wakes the Produce requests that wait with `acks=all`.
     let acknowledged = acknowledge_fetch_offsets(fetch);
 
+    // The fetch is parked until it has `min_bytes`, for at most `max_wait_ms`. Other events, such as an error or a
+    // change of the metadata, can end the wait earlier.
     let read = read_until_ready(acknowledged).await;
     respond(read)
 }

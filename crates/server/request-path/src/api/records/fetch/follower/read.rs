@@ -32,7 +32,8 @@ pub(super) struct Pass {
 pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<PartitionResult>) -> Pass {
     let context = fetch.context;
     let node = &*context.node;
-    // An upload releases the partitions of its WAL object one by one. Under this lock, a response has all or none.
+    // An upload releases the partitions of its WAL object one by one. Under this lock, a response has all or none. That
+    // matters only to a follower that downloads those objects.
     let _whole_objects = fetch.download_bytes.map(|_| node.broker().partitions.store().uploads.releasing.read());
     // The slots whose partitions have changed become active.
     fetch.session.take_changes();
@@ -43,6 +44,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
         max_bytes: fetch.max_bytes,
         download_bytes: fetch.download_bytes,
         throttled_bytes: [0; 2],
+        // The budget is how many bytes of records the response may hold in memory. The rest is sent from the files.
         buffer: ReadBuffer::with_limit(copy_budget(node)),
         pass: Pass::default(),
     };
@@ -83,7 +85,7 @@ struct Reader<'n> {
     node: &'n Node,
     follower: NodeId,
     max_bytes: u32,
-    /// What is left of the follower's offer to download.
+    /// The bytes that the follower may still be directed to download from the object store, if it has offered that.
     download_bytes: Option<u32>,
     /// The bytes that the leader throttle has let pass, and the same for the balancer's.
     throttled_bytes: [usize; 2],
@@ -95,27 +97,34 @@ impl Reader<'_> {
     /// Reads one slot within the limits of the response and the throttles.
     fn read(&mut self, slot: &mut Slot) -> Result<Read, ReadError> {
         debug_assert!(slot.checked.is_some(), "a slot is read before its fetch offset is checked");
+        // `checked` has the result of the validation of the follower's fetch offset.
         if let Some(Err(error)) = slot.checked {
             return Err(error);
         }
+        // The subscription holds the slot's replica on this broker. The slot has none if that was not found.
         let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
         let offset = slot.wanted.fetch_offset;
         let is_throttled = is_throttled(partition, self.follower);
         let is_balanced = is_throttled && partition.is_balanced_to(self.follower);
 
-        // A download would bypass the throttle, and would have the records that compaction has purged.
+        // A download would bypass the throttle. It would also have the tombstones and markers that compaction has
+        // removed from this log, which lie below the offset that `purged_above` returns unless the follower has reached
+        // it.
         let download =
             self.download_bytes.as_mut().filter(|_| !is_throttled && partition.purged_above(offset).is_none());
-        // In a diskless topic, the follower can get a referral instead of the records: references to the objects in the
-        // bucket that have them. For other topics, both values are `None`.
+        // A diskless topic stores its records in the object store, and the follower can get a referral instead of the
+        // records: references to the objects that have them. These are sent without waiting. For other topics, both
+        // values are `None`.
         let (referral, sends_records) = Diskless::of(partition).refer(offset, download).unzip();
         slot.referral = referral;
         self.pass.is_urgent |= slot.has_references();
 
         // A read without any bytes still returns the partition's offsets.
+        // `sends_records` is `Some(false)` if the follower must not get the records themselves.
         let may_read = sends_records != Some(false) && (!is_throttled || self.has_throttle_allowance(is_balanced));
         let remaining = self.max_bytes.saturating_sub(self.pass.bytes as u32);
         let max_bytes = if may_read { remaining.min(slot.wanted.max_bytes.max(0) as u32) } else { 0 };
+        // As in Kafka, the first batch of a response may exceed the limits, so that the follower always makes progress.
         let at_least_one = may_read && self.pass.bytes == 0;
 
         let epoch = slot.wanted.current_leader_epoch;
@@ -147,6 +156,7 @@ impl Reader<'_> {
 
         match result {
             PartitionResult::Read(read) => {
+                // A log start offset that the follower neither has nor was sent needs a response at once.
                 let has_new_start = read.log_start_offset > slot.sent.log_start.max(slot.wanted.log_start_offset);
                 // `is_cut` means that more records follow which this read could not take.
                 pass.is_urgent |= read.is_cut || has_new_start;

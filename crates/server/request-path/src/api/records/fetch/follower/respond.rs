@@ -39,6 +39,7 @@ pub(super) fn respond(read: FinalRead<'_>) -> Outcome<FetchResponse> {
 
     let responses = builder.topics.finish();
     let mut response = FetchResponse { session_id: session.id, responses, ..FetchResponse::default() };
+    // This adds the current leader of each partition whose error says that its leader has moved.
     leader_hints::add_to_fetch(context, &mut response);
 
     // Id 0 means that the follower fetches without a session.
@@ -62,17 +63,20 @@ impl Builder<'_> {
     /// Adds a partition to the response, unless the follower knows all of it.
     /// Returns when its slot must be read again.
     fn add(&mut self, slot: &mut Slot, result: PartitionResult) -> NextRead {
+        // An error or a divergence is always sent, and the next request reads the slot again.
         let PartitionResult::Read(read) = &result else {
             self.push(slot, result, None);
             return NextRead::InOrder;
         };
         let offsets = SentOffsets { high_watermark: read.high_watermark, log_start: read.log_start_offset };
+        // `slot.sent` has the offsets that the follower got last, so that unchanged ones need not be sent again.
         let previous = std::mem::replace(&mut slot.sent, offsets);
-        // References name the objects in the bucket from which the follower downloads the records instead.
+        // Instead of records, a response can have references to the objects from which the follower downloads them.
         let sends_data = read.data.is_some() || slot.has_references();
         let record_bytes = result.record_bytes();
 
-        // A partition that has sent data goes behind the others, so that none starves when the responses are full.
+        // A partition that has sent data is read last by the next request, so that none starves when the responses are
+        // full. `AfterChange` skips the slot until its partition changes, and `InOrder` keeps its position.
         let next_read = if sends_data {
             NextRead::Last
         } else if is_caught_up(slot) {
@@ -118,9 +122,11 @@ impl Builder<'_> {
         {
             metrics.reassignment_bytes_out.add(bytes as u64);
         }
+        // If the balancer is adding this follower, its throttle applies instead of the leader throttle.
         if partition.is_balanced_to(self.follower) {
             if is_throttled(partition, self.follower) {
-                // Only what exceeds the producers' new bytes counts. A throttled follower is never in sync.
+                // Only what exceeds the producers' new bytes counts. A follower for which the high watermark waits is
+                // never throttled, so this one is not in sync.
                 let backlog = partition.backlog_in_sent(bytes);
                 let is_in_sync = false;
                 node.broker().throttles.balancer_leader.record(backlog, is_in_sync, node.clock.monotonic());

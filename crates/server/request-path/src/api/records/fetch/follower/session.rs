@@ -49,9 +49,9 @@ pub(super) struct ReplicaFetch<'c> {
     pub(super) min_bytes: usize,
     pub(super) max_bytes: u32,
     pub(super) max_wait: Duration,
-    /// The bytes that the follower may be directed to download from the bucket.
+    /// The bytes that the follower may be directed to download from the object store, instead of getting them here.
     pub(super) download_bytes: Option<u32>,
-    /// The number of requests that the connection had received by this one.
+    /// The number of requests that the connection had received, including this one. A further one ends the wait.
     pub(super) arrivals: u64,
 }
 
@@ -67,18 +67,19 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<R
         broker_epoch: request.replica_state.replica_epoch,
         is_vltava: context.session.software() == Some(SOFTWARE_NAME),
     };
-    // This marks the connection as that follower's.
+    // `context.session` is the connection. It remembers the follower, so that the broker can react when it closes.
     context.session.peer().serves_follower(follower.id);
-    // An Apache Kafka follower also forgets partitions that it throttles, even in the ISR.
+    // A Vltava follower withdraws the partitions that it cannot write from its session. It leaves their ISRs unless it
+    // soon fetches them again, so that producers do not wait for it. This does not apply to Apache Kafka, which also
+    // withdraws the partitions that it throttles, even in the ISR.
     if follower.is_vltava && !withdrawn.is_empty() {
-        // A follower withdraws the partitions that it cannot write. It leaves their ISRs unless it soon fetches them
-        // again.
         node.broker().isr.follower_withdrew(follower.id, withdrawn);
     }
 
     let image = node.cluster.image();
-    // A follower that starts later is replaced through its directory assignment. Without those it could never rejoin.
-    // With this flag, a follower joins an ISR only if its log start offset equals the leader's.
+    // A Vltava follower sets this flag to say that it keeps its log start offsets equal to the leader's, and then joins
+    // an ISR only if they are equal. A replica whose log starts later is replaced through its directory assignment, so
+    // without those (KIP-858) it could never rejoin, and the flag is ignored.
     session.matches_log_starts |= request.matches_log_starts() && image.metadata_version().has_directories();
 
     Ok(ReplicaFetch {
@@ -90,7 +91,7 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<R
         min_bytes: request.min_bytes.max(0) as usize,
         max_bytes: request.max_bytes.min(node.broker().max_fetch_bytes).max(0) as u32,
         max_wait: tasks::millis(request.max_wait_ms).min(LONGEST_WAIT),
-        // Within a rack, sending the records is cheaper.
+        // Within a rack, sending the records is cheaper than a download from the object store.
         download_bytes: request.download_bytes().filter(|_| !is_in_same_rack(node, &image, follower.id)),
         arrivals: context.session.arrivals(),
     })
@@ -124,7 +125,7 @@ fn update_session(
     session: &mut ReplicaSession,
     request: &FetchRequest,
 ) -> Result<Vec<Arc<Partition>>, ErrorCode> {
-    // The session would keep the name in memory.
+    // The session keeps topic names in memory, so a name that is longer than any valid one is rejected.
     if has_long_name(request) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -141,6 +142,8 @@ fn update_session(
             session.set((reference.clone(), partition.partition), Wanted::of(partition));
         }
     }
+    // This marks all active slots as unchecked, so that this request acknowledges their offsets.
+    // A slot is a partition's entry in the session. A request for the partition, or a change of it, activates the slot.
     session.begin_request();
 
     if exceeds_partition_limit(context, session.len()) { Err(ErrorCode::InvalidRequest) } else { Ok(withdrawn) }

@@ -28,6 +28,8 @@ pub(super) struct FinalRead<'c> {
 }
 
 /// Reads until the fetch has `min_bytes`, or one of the other reasons above ends its wait.
+/// The fetch is *acknowledged*: its partitions have counted its fetch offsets as the follower's progress.
+/// `metadata_offset` is that of the metadata before the partitions were looked up.
 pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> FinalRead<'_> {
     let AcknowledgedFetch { mut fetch, mut metadata_offset } = acknowledged;
     let context = fetch.context;
@@ -41,10 +43,11 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
     let mut results = Vec::new();
 
     loop {
-        // Another request has arrived on the connection.
+        // `context.session` is the connection, and `fetch.session` the fetch session. The count of arrivals rises when
+        // another request arrives on the connection.
         let is_interrupted = context.session.arrivals() > fetch.arrivals;
         let must_respond = is_due || is_interrupted;
-        // A fetch that has only acknowledged records parks without a read, whose results it would discard.
+        // A follower that is at the end of all its logs parks without a read, whose results would be discarded.
         let skips_read = !must_respond && has_nothing_new(&fetch);
         let pass = if skips_read { Pass::default() } else { read_active(&mut fetch, &mut results) };
         // A pass is one read of the session's partitions. It is urgent if waiting would not improve the response.
@@ -52,9 +55,11 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
             break;
         }
 
+        // With `selects_by_rack`, consumers may read from followers, which need the high watermark soon.
         if pass.has_new_high_watermark && node.broker().selects_by_rack {
             respond_by = respond_by.min(tasks::now() + HIGH_WATERMARK_DELAY);
         }
+        // `lacks_metadata` means that a partition has failed because the follower's metadata may be newer.
         let deadline = if pass.lacks_metadata { respond_by.min(began + METADATA_TIMEOUT) } else { respond_by };
 
         // The guard counts the fetch as parked in the metrics.
@@ -64,18 +69,22 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
         tokio::select! {
             biased;
             () = context.session.alarm().at(deadline) => {
+                // This counts the timeout in the metrics.
                 node.metrics.replication.parked_fetches.expire();
                 is_due = true;
             }
             () = fetch.session.changed.marked() => {}
+            // The leader throttle has withheld records, and may allow them after this time.
             () = tasks::sleep(pass.throttled_for.unwrap_or_default()), if pass.throttled_for.is_some() => {}
             () = context.session.another_after(fetch.arrivals) => {}
+            // Newer metadata may resolve an error, or give an Apache Kafka follower new partitions.
             () = node.cluster.reached(metadata_offset + 1), if pass.lacks_metadata || !follower.is_vltava => {
                 if !follower.is_vltava {
                     respond_by = respond_by.min(tasks::now() + METADATA_TIMEOUT);
                 }
             }
-            // The follower has been unfenced, and its next fetch can bring it into the ISRs.
+            // The follower was not eligible for an ISR (KIP-903), for example because it was fenced, and now is. Its
+            // next fetch can bring it into the ISRs.
             () = node.cluster.wait_for(|image| follower.is_eligible(image)), if !fetch.is_eligible => is_due = true,
         }
 
