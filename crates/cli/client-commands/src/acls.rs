@@ -225,12 +225,14 @@ impl List {
 }
 
 impl Add {
-    /// The ACLs for any host.
-    /// `run` then copies each one for the hosts of `--host`. A role is a named set of ACLs for one job, such as
-    /// `producer`.
+    /// The ACLs that the flags describe, all for the host `*`. `run` then copies each one for the hosts of `--host`.
+    ///
+    /// A role is a named set of ACLs for one job, such as `producer`. A service is a part of Vltava that connects with
+    /// its own certificate, such as the Schema Registry.
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         let Add { resources, entry } = self;
-        // clap then requires `--service`. Each service gets its own fixed ACLs, which no other flag may qualify.
+        // Without a role and an operation, clap requires `--service`. Each service then gets its own fixed ACLs, which
+        // no resource, principal, `--deny` or `--prefixed` may qualify.
         if entry.role.is_empty() && entry.operation.is_empty() {
             if !resources.all().is_empty() || !entry.principal.is_empty() || entry.deny || entry.prefixed {
                 return Err(Failure::usage("say what to allow with --role or --operation"));
@@ -238,6 +240,8 @@ impl Add {
             return Ok(entry.service.iter().flat_map(|service| service.acls()).collect());
         }
 
+        // A role is a template, and these names fill its placeholders. `roles::acls` fails if a role needs a name that
+        // is missing, or if no role uses a given one.
         let scope = Scope {
             topics: resources.topic.clone(),
             groups: resources.group.clone(),

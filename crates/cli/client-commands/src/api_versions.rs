@@ -23,11 +23,13 @@ pub struct ApiVersions {
 }
 
 impl ApiVersions {
-    /// Runs the command.
+    /// Prints a table of APIs for each node. A node that cannot be queried is reported as a failure, after which the
+    /// others are still listed.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let ApiVersions { connect, node: wanted } = self;
         connect.run(async |admin: Admin| {
             let mut report = Report::new();
+            // The report has two forms: `line` and `table` add to the text, and `set` adds to the output of `--json`.
             let mut nodes = Vec::new();
             let versions_by_node = admin.api_versions().await?;
             let known: Vec<i32> = versions_by_node.keys().copied().collect();
@@ -42,6 +44,7 @@ impl ApiVersions {
                             report.line("");
                         }
                         report.line(format!("node {id} at {}", supported.address));
+                        // The second argument is printed instead of a table without rows.
                         report.table(&table(&supported), "nothing");
                         nodes.push(document(id, &supported));
                     }
@@ -49,10 +52,17 @@ impl ApiVersions {
                 }
             }
 
+            // `refuse` records a failure like `fail`, but with the command's own message instead of an error from the
+            // cluster.
             for id in wanted.iter().filter(|id| !known.contains(id)) {
-                report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
+                report.refuse(
+                    "node",
+                    id,
+                    "the node is down or does not exist: `vltava cluster describe` lists the nodes",
+                );
             }
-            // The responses cover only running brokers, so add a note for each one that is down.
+            // The nodes come from the cluster's metadata, which omits fenced brokers. A list of all nodes therefore
+            // gets a note for each of these: "broker N is down, so", and this text.
             if wanted.is_empty() {
                 activity::stopped::note(&admin, "its APIs are unknown").await;
             }

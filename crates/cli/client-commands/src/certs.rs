@@ -81,6 +81,8 @@ impl Dev {
         // The certificates are valid from yesterday, to allow for clock skew.
         let now = Clock::system().now_ms() / 1000;
         let validity = now - SECONDS_PER_DAY..now + i64::from(self.days) * SECONDS_PER_DAY;
+        // `authority` signs certificates. Of its PEM texts in `authority_files`, only the certificate is written, so
+        // its private key is discarded.
         let (authority, authority_files) = Authority::generate("Vltava development authority", validity.clone())?;
 
         // A key store in PEM has the private key and the chain in one file.
@@ -118,11 +120,13 @@ impl Dev {
             report.line(format!("wrote {}", path.display()));
         }
         if files.iter().any(|(name, _)| name == DEFAULT_CLIENT_FILE) {
-            // Scripts that use the regular form of the name keep working. Not every file system has links.
+            // The link lets scripts use the form `client-NAME.pem` for this client too. A failure is ignored, because
+            // not every file system has links.
             let _ = std::os::unix::fs::symlink(DEFAULT_CLIENT_FILE, directory.join("client-client.pem"));
         }
 
         // `paths[0]` is the CA's certificate, `paths[1]` the server's key store, and `paths[2]` the first client's.
+        // There is always a client, because `--client` has a default.
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
         report.lines("\nServer properties, for SSL or SASL_SSL listeners:");
         report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
@@ -131,6 +135,7 @@ impl Dev {
         report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
         report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
 
+        // These are the fields of the output of `--json`.
         report.set("authority", paths[0].as_str());
         report.set("server", paths[1].as_str());
         let clients = self.client.iter().zip(&paths[2..]).map(|(name, path)| json!({ "name": name, "file": path }));

@@ -16,7 +16,7 @@ use vltava_client::Admin;
 
 use crate::usage::{bytes_cell, print_unknown};
 
-/// The APIs and the topics that a row names. The JSON document has all.
+/// How many APIs a row names, and how many topics for each direction. The JSON document has all.
 const SHOWN_VERSIONS: usize = 2;
 const SHOWN_TOPICS: usize = 3;
 const COLUMNS: [&str; 10] =
@@ -108,9 +108,11 @@ impl Clients {
 
 impl Selection {
     async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        // This fails with `--bootstrap-controller`.
         crate::cluster::require_brokers(admin)?;
         let activity::clients::Clients { mut all, notes, .. } = activity::clients::read(admin).await?;
         all.retain(|client| self.matches(client));
+        // `shared_sort_by` is a stable sort like `sort_by`, with less generated code.
         all.shared_sort_by(|a, b| self.sort.compare(a, b));
         all.truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
 
@@ -144,6 +146,8 @@ impl Selection {
             let texts = [&client.principal, &client.client_id, &client.host, &software(client)];
             texts.iter().any(|text| text.to_lowercase().contains(&search.to_lowercase()))
         };
+        // `is_own_node` recognizes the cluster's brokers and controllers. `is_name` also accepts a user without
+        // `User:`.
         (self.nodes || !is_own_node(client))
             && (!self.throttled || client.throttled_ms > 0)
             && self.user.as_ref().is_none_or(|user| is_name(user, &client.principal))
@@ -152,8 +156,8 @@ impl Selection {
     }
 }
 
+/// Adds lines that name the requests that a broker has rejected, and the API versions that Apache Kafka 4 has removed.
 /// These are too long for a cell, and must not be among the columns that a narrow terminal loses.
-/// The lines name the requests that a broker has rejected, and the API versions that Apache Kafka 4 has removed.
 fn add_version_lines(report: &mut Report, client: &Client) {
     for request in &client.rejected {
         report.line(format!("{}: {}", name(client), request.text()));
@@ -166,8 +170,8 @@ fn add_version_lines(report: &mut Report, client: &Client) {
     }
 }
 
-/// The table with as many columns as fit into the width. Without a width, it has all.
-/// The columns in `needed` are never dropped.
+/// The table without as many `EXPENDABLE` columns as it takes to fit into `width` characters. Without a width, it has
+/// all. The columns in `needed` are never dropped.
 fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table {
     let mut shown: Vec<usize> = (0..COLUMNS.len()).collect();
     let mut expendable = EXPENDABLE.into_iter().filter(|column| !needed.contains(column));
@@ -185,7 +189,8 @@ fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table
     }
 
     let mut table = Table::new(&Vec::from_iter(shown.iter().map(|column| COLUMNS[*column])));
-    // The table would cut its widest columns, so the topics are cut here to what the others leave.
+    // If it is still too wide, `Table` truncates its widest cells when it is printed. So the last column, TOPICS, is
+    // truncated here to the width that the other columns leave.
     let last = COLUMNS.len() - 1;
     let others: usize = shown.iter().filter(|column| **column != last).map(column_width).sum();
     let topics_width = width.map_or(usize::MAX, |width| width.saturating_sub(others).max(1));
@@ -201,6 +206,7 @@ fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table
 
 /// The cells of a client, in the order of `COLUMNS`.
 fn row(client: &Client) -> [String; 10] {
+    // This has the oldest version that the client has used of each API. `is_old` marks those that show an old library.
     let versions = oldest_versions(client);
     let versions: Vec<String> = versions
         .iter()
@@ -246,6 +252,7 @@ pub(crate) fn document(client: &Client) -> Value {
         versions.insert(oldest.api.to_owned(), oldest.version.into());
     }
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    // One row can have the connections of several programs, for example behind a NAT.
     let others = client.other_software.iter();
     let other_software: Vec<Value> =
         others.map(|(name, version)| json!({ "software": name, "software_version": version })).collect();

@@ -25,7 +25,8 @@ impl<'a> Splitter<'a> {
         self.cell().map(|cell| cell.text.into_owned())
     }
 
-    /// The next field. A quoted one may span lines.
+    /// The next field. A quoted one may span lines. The delimiter or line break after it stays in `rest`, for
+    /// `has_more`.
     pub(crate) fn cell(&mut self) -> Result<Cell<'a>, &'static str> {
         let delimiter = self.delimiter;
         let ends = |character: char| character == delimiter || matches!(character, '\n' | '\r');
@@ -36,7 +37,7 @@ impl<'a> Splitter<'a> {
             return Ok(Cell { text: if self.trims { field.trim() } else { field }.into(), is_quoted: false });
         };
         let mut text = Cow::Borrowed("");
-        // Inside quotes, two quotes stand for one, and a single quote ends the field.
+        // Inside quotes, two quotes stand for one, and a quote that is not doubled ends the field.
         loop {
             let (part, after) = rest.split_once('"').ok_or(UNCLOSED_QUOTE)?;
             text += part;

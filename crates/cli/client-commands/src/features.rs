@@ -141,6 +141,8 @@ pub(crate) fn names(features: &ClusterFeatures) -> BTreeSet<&str> {
 }
 
 impl Describe {
+    /// Lists each feature's finalized level, which is off if it has none, and the levels that the queried node
+    /// supports.
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let features = admin.describe_features(self.node).await?;
         let mut report = Report::new();
@@ -167,7 +169,8 @@ impl Describe {
     }
 }
 
-/// Sets the features to these levels, and reports the outcome of each.
+/// Sets the features to these levels, of which 0 disables a feature. The report has each success twice: as a line of
+/// the text output, and as a row of the JSON output.
 async fn update(
     admin: &Admin,
     levels: Vec<(String, i16)>,
@@ -187,6 +190,7 @@ async fn update(
     let mut rows = Vec::new();
 
     for (name, outcome) in admin.update_features(updates.clone(), execution).await {
+        // The response names only the requested features, so the default is only a safeguard.
         let level = updates.get(&name).map_or(0, |update| update.level);
         let description = match (validate_only, level) {
             (true, 0) => "could be disabled".to_owned(),

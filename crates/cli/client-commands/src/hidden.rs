@@ -1,6 +1,6 @@
 //! Notes that a list may lack what the caller's ACLs hide.
 //!
-//! A broker omits such entries without a trace. So the note appears unless the caller is known to see everything.
+//! A broker omits such entries without a trace. So the note depends on what can be found out about the caller's ACLs.
 
 use std::time::Duration;
 
@@ -26,16 +26,18 @@ pub(crate) async fn note(admin: &Admin, kind: ResourceType) {
 
 /// True if ACLs may hide resources of this kind from the caller.
 async fn is_restricted(admin: &Admin, kind: ResourceType) -> bool {
-    // A broker reports its fitness only to a caller that may describe the cluster. Unlike a denied request, this
-    // leaves no entry in the audit log. Apache Kafka does not respond to it.
+    // DescribeActivity is a request of Vltava's own. The broker returns the caller's principal, and its fitness report
+    // (the problems that it knows of) only if the caller may describe the cluster. Unlike a denied request, this test
+    // leaves no entry in the audit log. Apache Kafka does not support the request, so `response` is then `None`, as
+    // after any other failure.
     let mut request = DescribeActivityRequest::default();
     request.set_wants_principal(true);
     request.set_wants_fitness(true);
+    // All brokers have the same ACLs, so one is enough.
     let brokers: Vec<_> = admin.nodes().await.iter().flatten().take(1).map(|node| node.id).collect();
     let responses = admin.describe_activity(&brokers, &request).await;
     let response = responses.values().flatten().find(|response| response.principal().is_some());
-    // The broker has withheld its fitness report, so the caller lacks Describe on the
-    // cluster.
+    // The broker has withheld its fitness report, so the caller lacks Describe on the cluster.
     if response.is_some_and(|response| response.fitness().is_err()) {
         return true;
     }
@@ -43,7 +45,9 @@ async fn is_restricted(admin: &Admin, kind: ResourceType) -> bool {
     let principal = response.and_then(|response| response.principal()).map(str::to_owned);
     let filter = AclFilter { principal, ..AclFilter::default() };
     match admin.describe_acls(&filter).await {
-        // Describe on the cluster lists all groups. Without a known principal, the ACLs are not the caller's own.
+        // The success shows that the caller has Describe on the cluster, with which ListGroups returns all groups.
+        // Without a known principal, the result has the ACLs of all principals and cannot be judged, so there is no
+        // note.
         Ok(acls) => kind != ResourceType::Group && filter.principal.is_some() && restrict(&acls, kind),
         // Without an authorizer, nothing is hidden. After any other error, something may be.
         Err(error) => error.code() != Some(ErrorCode::SecurityDisabled),

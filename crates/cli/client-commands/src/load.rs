@@ -14,6 +14,8 @@ pub(crate) fn rate_cell(rate: f32) -> String {
 /// have fetched.
 pub(crate) fn broker_table(brokers: &[(NodeId, Load)]) -> Table {
     let mut table = Table::new(&["BROKER", "IN/S", "OUT/S", "LEADERS", "REPLICAS", "SIZE", "DISK USED"]);
+    // `bytes` is the size of a broker's replicas. `disk_used` is the used fraction of its fullest file system, and a
+    // dash stands for it if no size of a file system is known.
     for (id, load) in brokers {
         table.row([
             id.to_string(),

@@ -57,6 +57,8 @@ pub(crate) async fn brokers(admin: &Admin, named: &[i32]) -> Result<Vec<i32>, Fa
 }
 
 impl Describe {
+    /// Lists the log directories, and with `--topic` also the replicas of those topics. The report has both forms of
+    /// the output: the tables as text, and `rows` in the document for `--json`.
     async fn run(mut self, admin: &Admin) -> Result<Report, Failure> {
         // `shows` uses a binary search.
         self.topic.sort();
@@ -69,6 +71,7 @@ impl Describe {
             let found = match outcome {
                 Ok(found) => found,
                 Err(error) => {
+                    // The report keeps the failure, and still shows the other brokers.
                     report.fail("broker", broker, &error);
                     continue;
                 }
@@ -77,6 +80,7 @@ impl Describe {
                 match directory {
                     Ok(directory) => {
                         let bytes: i64 = directory.replicas.values().map(|replica| replica.size).sum();
+                        // `dash` prints `-` for a size that the broker has not reported.
                         directories.row([
                             broker.to_string(),
                             path.clone(),
@@ -93,7 +97,8 @@ impl Describe {
             }
         }
 
-        // The default list has only running brokers, so add a note for each one that is down.
+        // The default list has only running brokers. This records a note in `admin` for each one that is down, which is
+        // printed as a warning with the report.
         if self.broker.is_empty() {
             activity::stopped::note(admin, "its log directories are unknown").await;
         }

@@ -109,6 +109,8 @@ struct Changes {
 impl Profile {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
+        // The store is the user's configuration directory, with a file for each profile. The current profile is the one
+        // that commands use by default.
         let store = Store::find()?;
         let mut report = Report::new();
         match self.verb {
@@ -128,7 +130,8 @@ impl Profile {
                 store.write(&changes.name, &changes.applied_to(pairs)?)?;
                 done(&mut report, Some(&changes.name), "changed");
             }
-            // With `--none` there is no name, which clears the current profile.
+            // With `--none` there is no name, which clears the current profile. `require` fails if the profile does not
+            // exist.
             Verb::Use { name, .. } => {
                 name.iter().try_for_each(|name| store.require(name))?;
                 store.set_current(name.as_deref())?;
@@ -137,11 +140,13 @@ impl Profile {
             Verb::List => list(&store, &mut report)?,
             Verb::Show { name } => show(&store, name, &mut report)?,
             Verb::Delete { name } => {
+                // If this was the current profile, none is current afterwards.
                 store.delete(&name)?;
                 done(&mut report, Some(&name), "deleted");
             }
         }
 
+        // `set` adds a field to the document that `--json` prints.
         report.set("current", store.current()?);
         Ok(report.print(self.json)?)
     }
@@ -183,6 +188,8 @@ impl Changes {
             given.push(("sasl.password".to_owned(), password::in_file(file)?));
         }
 
+        // `overlay` translates librdkafka's keys to Java's, and also removes earlier keys that conflict with the new
+        // ones.
         settings::overlay(&mut pairs, given);
         for (key, value) in &mut pairs {
             // The profile is used from any working directory.

@@ -155,6 +155,7 @@ impl Describe {
         let mut table = Table::new(&["WHOM", "KEY", "LIMIT"]);
         for (entity, quotas) in admin.describe_client_quotas(&filter).await? {
             for (key, value) in &quotas {
+                // On a terminal, `annotated` adds the short form of a large size.
                 table.row([entity.to_string(), key.clone(), size::annotated(key, &value.to_string())]);
             }
             documents.push(json!({ "entity": document(&entity), "quotas": quotas }));
@@ -182,6 +183,7 @@ impl Alter {
                 return Err(Failure::usage(format!("{key} is changed twice: give each key only once")));
             }
         }
+        // This warns only of a key that resembles a known one. The request contains the key either way.
         for key in changes.keys() {
             parse::warn_of_unknown("quota", &KEYS, key);
         }
@@ -196,8 +198,9 @@ impl Alter {
                     for doubt in self.changes.set.iter().flat_map(|limit| &limit.doubt) {
                         terminal::warn(doubt);
                     }
-                    // An owner, who manages the user with `vltava apply`, would undo this change. Its document has only
-                    // the quotas of the user alone, so an entity with a client id gets no warning.
+                    // If `vltava apply` or the operator manages the user from a manifest, it will undo this change, and
+                    // `ownership::warn` says so. A manifest has only the quotas of the user alone, so an entity with a
+                    // client id gets no warning.
                     let user = entity.0.get(&QuotaEntityKind::User).filter(|_| entity.0.len() == 1);
                     let principals = user.into_iter().flatten().map(|name| format!("User:{name}")).collect();
                     crate::ownership::warn(admin, crate::ownership::USER, principals).await;

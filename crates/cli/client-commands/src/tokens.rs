@@ -124,8 +124,8 @@ impl Tokens {
     }
 }
 
-/// The mechanism for the printed client properties. A token works with either SCRAM mechanism, but only the caller's
-/// own, which `pairs` configure, is known to be enabled.
+/// The mechanism for the printed client properties. A token works with either SCRAM mechanism, but only the one that
+/// the command's own client settings (`pairs`) use is known to be enabled.
 fn mechanism(pairs: &[(String, String)]) -> &'static str {
     let is_512 = |(key, value): &(String, String)| key.starts_with("sasl.mechanism") && value.ends_with("SHA-512");
     if pairs.iter().any(is_512) { "SCRAM-SHA-512" } else { "SCRAM-SHA-256" }
@@ -145,6 +145,7 @@ impl Create {
         let new = NewDelegationToken { owner: self.owner, renewers: self.renewer, max_lifetime };
         let token = admin.create_delegation_token(new).await?;
         let mut report = Report::new();
+        // `lines` splits at line breaks, so an empty line follows. `line` would escape the `\n`.
         report.lines(format!("token of {}, valid until {}\n", token.owner, time::format(token.expires_ms)));
         report.line(format!("sasl.mechanism={mechanism}"));
         report.line(format!(
@@ -152,14 +153,17 @@ impl Create {
             token.id,
             token.password()
         ));
+        // `set` adds a field to the output of `--json`.
         report.set("token", document(&token));
         Ok(report)
     }
 }
 
 impl List {
+    /// Lists the tokens that the caller may describe. Without `--owner`, it lists all of those.
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let tokens = admin.describe_delegation_tokens(self.owner.iter().map(String::as_str)).await?;
+        // The requester created the token, possibly for another owner. No renewal extends a token beyond "LAST DAY".
         let mut table = Table::new(&["TOKEN", "OWNER", "REQUESTER", "RENEWERS", "VALID UNTIL", "LAST DAY"]);
         for token in &tokens {
             table.row([
@@ -172,6 +176,7 @@ impl List {
             ]);
         }
         let mut report = Report::new();
+        // The second argument is printed instead of an empty table. `set` fills the output of `--json`.
         report.table(&table, "no tokens");
         report.set("tokens", tokens.iter().map(document).collect::<Vec<_>>());
         Ok(report)

@@ -178,22 +178,26 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
     };
     // The number of brokers is not known yet. One broker gives the longest lists, so the query requests enough.
     let (_, rows) = rows_for(1);
-    // A recording client collects its failed reads, and `read_by` makes the report name them.
+    // This clone of the client collects its failed reads, and `read_by` below makes the report name them.
     let admin = &admin.recording(&Unknowns::default());
     let query = ActivityQuery {
         load: activity::load::query(MIN_PARTITIONS_PER_BROKER.max(rows)),
+        // `only_busy` leaves out the topics without traffic.
         usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
         client_list: Some(ClientQuery { limit: MIN_CLIENTS_PER_BROKER.max(2 * rows) }),
         lags: Some(Selection { limit: usize::MAX, ..Selection::default() }),
         ..ActivityQuery::default()
     };
-    // A report without `usage` comes from a broker whose version does not know this query.
+    // `ask_all` queries every unfenced broker. A report without `usage` comes from a version that does not know this
+    // query, so that broker counts as one without a report.
     let mut reports = activity::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     // Each `combine` takes one section out of the brokers' reports and merges it.
     let topics = Vec::from_iter(activity::topics::combine(&mut reports).topics);
 
     let mut report = Report::new();
     report.line(headline(&reports, &topics));
+    // Each note names brokers without a report and the reason, and ends with this text. `set` puts the notes into the
+    // JSON form.
     let notes = reports.notes("its traffic is missing");
     for note in &notes {
         report.line(note);
@@ -230,6 +234,7 @@ fn print_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usiz
     let is_cluster = loads.brokers.len() > 1;
 
     let mut brokers = Vec::from_iter(loads.brokers);
+    // `shared_sort_by` sorts as `sort_by` does, with less generated code.
     brokers.shared_sort_by(|(_, a), (_, b)| weight(b.rates).total_cmp(&weight(a.rates)));
     brokers.truncate(broker_rows);
     let mut partitions = loads.partitions;
@@ -238,6 +243,7 @@ fn print_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usiz
 
     if is_cluster {
         report.line("");
+        // The second argument is the text that replaces a table without rows.
         report.table(&load::broker_table(&brokers), "");
         report.line("");
         report.table(&load::partition_table(&partitions), "no partition has traffic");

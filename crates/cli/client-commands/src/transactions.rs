@@ -162,6 +162,7 @@ impl List {
         }
         report.table(&table, "no transactions");
         report.set("transactions", Value::Array(rows));
+        // `fail` adds the error to the report, which still shows what the other brokers have listed.
         for (node, error) in listed.failed.iter() {
             report.fail("broker", node, error);
         }
@@ -266,6 +267,7 @@ impl Abort {
 }
 
 impl FindHanging {
+    /// Searches the selected partitions, and reports the hanging transactions as a table and as JSON.
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
         let include_internal = true;
@@ -278,6 +280,8 @@ impl FindHanging {
         // `None` selects all partitions of a topic. The closure gets the topics that cannot be described.
         let partitions = partitions_of(admin, &topics, &mut |topic, error| report.fail("topic", topic, &error)).await;
         let now_ms = Clock::system().now_ms();
+        // These are the open transactions that no coordinator tracks, and whose producer last wrote more than
+        // `longer_than_ms` ago. `failed` has the partitions that could not be queried.
         let (hanging, failed) = admin.find_hanging_transactions(partitions, now_ms, self.longer_than_ms).await?;
         for (key, error) in failed {
             // A partition that was deleted during the search has no transactions.

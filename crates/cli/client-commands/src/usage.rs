@@ -20,7 +20,7 @@ pub(crate) fn ago(at_ms: Option<TimestampMs>, now_ms: TimestampMs) -> String {
     at_ms.map_or_else(|| "-".to_owned(), |at_ms| format!("{} ago", format_duration(now_ms - at_ms)))
 }
 
-/// Says on standard error and in the document what the command cannot know.
+/// Prints notes about what the command cannot know to standard error, and adds them to the JSON document.
 pub(crate) fn print_unknown(report: &mut Report, notes: Vec<String>) {
     for note in &notes {
         terminal::warn(&terminal::visible(note));
@@ -42,7 +42,8 @@ pub(crate) fn add_to_document(document: &mut Value, topic: &TopicUsage) {
     document["use_observed_since_ms"] = topic.observed_since_ms.unwrap_or(topic.known_since_ms).into();
 }
 
-/// Prints the writers and readers of a topic, and adds them to its document.
+/// Prints the writers and readers of a topic, and adds them to its JSON document. It does nothing for an internal
+/// topic, or for one that `usage` lacks because the caller may not describe it or no broker has reported it.
 pub(crate) fn print_users(report: &mut Report, document: &mut Value, usage: &Usage, name: &str) {
     let Some(topic) = usage.topics.get(name).filter(|_| !types::is_internal(name)) else { return };
     add_to_document(document, topic);
@@ -56,7 +57,7 @@ pub(crate) fn print_users(report: &mut Report, document: &mut Value, usage: &Usa
         let [written, read] = [last.written_ms, last.read_ms].map(|at_ms| ago(at_ms, usage.now_ms));
         table.row([principal.clone(), client_id.clone(), host.clone(), written, read]);
     }
-    // The summary is printed instead of the table if that has no rows.
+    // A table without rows is replaced with the summary, one line on the topic's last write and last read.
     report.table(&table, &topic.summary(usage.now_ms));
     if topic.omits_users {
         report.line("more clients have used the topic than the brokers remember");

@@ -251,6 +251,7 @@ impl Acls {
         }
 
         let pattern = self.resource_pattern_type;
+        // `Any` and `Match` exist only in filters. A stored ACL is literal or prefixed.
         if self.add && !matches!(pattern, Pattern::Literal | Pattern::Prefixed) {
             let pattern = format!("{pattern:?}").to_uppercase();
             let words = format!("A '--resource-pattern-type' value of '{pattern}' is not valid when adding acls.");
@@ -279,6 +280,7 @@ impl Acls {
                 }
             }
         }
+        // IdempotentWrite is an operation on the cluster, so it needs no resource flag.
         if self.idempotent {
             wanted.insert(the_cluster(), self.entries(&[Granted::One(IdempotentWrite)])?);
         }

@@ -62,7 +62,7 @@ impl EitherBootstrap {
     }
 }
 
-/// Connects with Kafka's default timeout.
+/// The connection options, with Kafka's default timeout. `is_kafka_tool` turns off profiles and `VLTAVA_*` variables.
 pub(crate) fn connect(
     bootstrap_server: Option<String>,
     bootstrap_controller: Option<String>,
@@ -84,7 +84,8 @@ pub(crate) fn command<T: CommandFactory>(name: &'static str) -> Command {
     T::command().name(name).infer_long_args(true).args_override_self(true)
 }
 
-/// Parses a tool's arguments. Returns the exit code instead if they are invalid or only request the help.
+/// Parses a tool's arguments. Returns the exit code instead if they are invalid or only request the help or the
+/// version.
 pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     name: &'static str,
     arguments: Vec<OsString>,
@@ -97,6 +98,7 @@ pub(crate) fn read<T: CommandFactory + FromArgMatches>(
 }
 
 /// The part of [`read`] that is the same for all tools. `take` converts the matches into the tool's type.
+/// The error is the code with which the tool must exit at once, which is success after `--help` or `--version`.
 fn parse(
     name: &'static str,
     mut command: Command,
@@ -121,6 +123,7 @@ fn parse(
         let _ = error.print();
         code
     })?;
+    // These warnings go to standard output, as those of Kafka's tools do.
     for line in renamed {
         terminal::print(&format!("{line}\n")).map_err(|error| Failure::from(error).report())?;
     }

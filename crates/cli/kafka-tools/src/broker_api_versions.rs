@@ -33,6 +33,7 @@ pub(super) async fn describe(admin: &Admin) -> Result<Printed, Failure> {
         match versions.remove(&node.id) {
             Some(Ok(supported)) => printed.line(format!("{title} -> {}", apis(&supported))),
             Some(Err(error)) => printed.line(format!("{title} -> ERROR: {}", message(&error))),
+            // `api_versions` lists the nodes again, and this one has left the cluster in between.
             None => {}
         }
     }
@@ -59,8 +60,10 @@ fn apis(supported: &NodeApiVersions) -> String {
         let name = NodeApiVersions::api_name(api).unwrap_or("UNKNOWN");
         // The usable version is the highest that both the node and this client support.
         let line = match (Api::from_code(api), supported.usable(api)) {
-            // The broker does not advertise Vltava's own APIs to Apache Kafka's tool, so they are left out here too.
+            // A broker advertises Vltava's own APIs only to Vltava's client. They are left out, so that the output
+            // matches that of Apache Kafka's tool.
             (Some(key), _) if key.is_vltava_only() => continue,
+            // This client does not know the API key, so it cannot name a usable version.
             (None, _) => format!("{name}({api}): {range}"),
             (Some(_), Some(usable)) => format!("{name}({api}): {range} [usable: {usable}]"),
             (Some(key), None) if versions.start() > key.versions().end() => {

@@ -113,6 +113,8 @@ impl ClientMetrics {
     async fn show(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let mut resources = admin.list_config_resources([KIND]).await?;
         if self.list {
+            // Kafka's tool joins the names into one text and prints that as a line, so an empty list gives an empty
+            // line.
             if resources.is_empty() {
                 printed.line(String::new());
             }
@@ -133,6 +135,7 @@ impl ClientMetrics {
         for resource in resources {
             printed.line(format!("Client metrics configs for {} are:", resource.name));
             let options = DescribeConfigs { synonyms: false, documentation: false };
+            // The result has one entry for each requested resource, so this loop runs once.
             for outcome in admin.describe_configs([resource], options).await.into_values() {
                 // Kafka's tool prints the keys in the order of a Java hash map with the default capacity.
                 let entries = java::in_hash_order(outcome?, java::ANY_SIZE, |entry| java::string_hash(&entry.name));

@@ -94,11 +94,12 @@ async fn endpoints(admin: &Admin, include_fenced: bool, printed: &mut Printed) -
     }
 
     let nodes = admin.describe_cluster(include_fenced).await?.nodes;
+    // These two columns are as wide as their longest value, or have a fixed width if they have no value.
     let host_width = nodes.iter().map(|node| node.node.host.len()).max().unwrap_or(100);
     let rack_width = nodes.iter().filter_map(|node| node.node.rack.as_ref()).map(String::len).max().unwrap_or(10);
     let mut line = |cells: [&str; 6]| {
         let [id, host, port, rack, state, kind] = cells;
-        // Controllers have no state.
+        // Only brokers can be fenced, so controllers have no column STATE.
         let state = if controllers { String::new() } else { format!("{state:<10} ") };
         printed.line(format!("{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$} {state}{kind:<15}"));
     };

@@ -97,7 +97,7 @@ const RESOURCES: [(&str, ConfigResourceKind); 5] = [
     ("groups", ConfigResourceKind::Group),
 ];
 
-/// The kind of entity that the call addresses.
+/// The entity that the command addresses: one with a configuration, or one with quotas.
 enum Subject {
     Settings(Entity),
     Quotas(quotas::Owner),
@@ -171,6 +171,7 @@ impl Configs {
             names.push(String::new());
         }
 
+        // `types` has grown only if a specific flag was given. The two ways must not be mixed.
         if has_general_flags && types.len() > self.entity_type.len() {
             let words = "--entity-{type,name,default} should not be used in conjunction with specific entity flags";
             return Err(Failure::new(words));
@@ -180,7 +181,9 @@ impl Configs {
         };
 
         self.check_changes()?;
-        // The owner of quotas is a user, a client id, both of them, or an IP address.
+        // The owner of quotas is a user, a client id, both of them, or an IP address. `of` returns `None` if none of
+        // the types has quotas, and fails if one of them is combined with any other type, except for a user with a
+        // client id.
         if let Some(owner) = quotas::Owner::of(&types, &names)? {
             return Ok(Subject::Quotas(owner));
         }
@@ -188,8 +191,13 @@ impl Configs {
         let quotas = quotas::TYPES.iter().map(|(name, _)| *name);
         let all: Vec<&str> = RESOURCES.iter().map(|(name, _)| *name).chain(quotas).collect();
         let known = RESOURCES.into_iter().find(|(name, _)| *name == kind);
-        let Some((kind_name, kind)) = known.filter(|_| types.len() == 1) else {
+        // Only the types with quotas can be combined.
+        if known.is_some() && types.len() > 1 {
+            return Err(Failure::new("Only 'users' and 'clients' entity types may be specified together"));
+        }
+        let Some((kind_name, kind)) = known else {
             let list = all.join(", ");
+            // `nearest_of` returns the valid type with the closest spelling, if any is close.
             let nearest = config::nearest_of(all.into_iter(), kind).map(|near| format!(": did you mean {near}?"));
             let nearest = nearest.unwrap_or_default();
             return Err(Failure::new(format!(
@@ -197,6 +205,7 @@ impl Configs {
             )));
         };
 
+        // There is one type here, so any further name is ignored.
         let entity = Entity { kind_name, kind, name: names.into_iter().next() };
         self.check(&entity)?;
         Ok(Subject::Settings(entity))
@@ -344,6 +353,7 @@ async fn all_names(admin: &Admin, entity: &Entity) -> Result<Vec<String>, Failur
         }
         ConfigResourceKind::Group => {
             // A group can exist without a configuration, and a configuration without its group.
+            // `found` has the groups of the brokers that responded.
             let mut names: Vec<String> = admin
                 .list_groups(&GroupFilter::default())
                 .await?
@@ -429,5 +439,12 @@ mod tests {
         assert_eq!(pairs["b"], "x,y");
         assert_eq!(pairs["c"], "");
         assert!(added_configs("a").is_err());
+    }
+
+    #[test]
+    fn topics_and_brokers_cannot_be_combined() {
+        let line = "configs --bootstrap-server b:1 --describe --entity-type topics --entity-type brokers";
+        let tool = Configs::try_parse_from(line.split(' ')).unwrap();
+        assert!(tool.subject().is_err_and(|error| error.to_string().contains("may be specified together")));
     }
 }

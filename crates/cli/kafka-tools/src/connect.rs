@@ -74,6 +74,7 @@ impl Worker {
     /// Runs the worker in this process, or with `--daemon` starts the same tool again in the background.
     fn run(self, standalone: bool) -> Result<ExitCode, Failure> {
         if !self.daemon {
+            // `Serve` is Vltava's own command for a worker. With `as_json`, it would print its start message as JSON.
             let as_json = false;
             return Serve::of(self.file, standalone, self.connectors).run(as_json);
         }
@@ -82,6 +83,8 @@ impl Worker {
             false => ("connect-distributed", "connectDistributed.out"),
         };
         let files = std::iter::once(&self.file).chain(&self.connectors).map(|file| file.as_os_str());
+        // This starts the `vltava` binary with these arguments, appends its output to the file `output` in `$LOG_DIR`,
+        // and does not wait for it. The arguments omit `--daemon`, so that process runs the worker itself.
         server::in_background(output, &[OsStr::new(tool)].into_iter().chain(files).collect::<Vec<_>>())?;
         Ok(ExitCode::SUCCESS)
     }

@@ -28,12 +28,13 @@ enum Verb {
 }
 
 impl ConnectInternalTopics {
+    /// Creates the topics one at a time. The first error other than an existing topic ends the run with exit code 1.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let Verb::Create { worker_config } = self.verb;
         let config = distributed_config(worker_config)?;
         let admin = Admin::new(AdminConfig::new(config.client().clone()))?;
         let mut printed = Printed::new();
-        // The topics' definitions depend on the number of brokers.
+        // The number of brokers limits the default replication factor.
         for topic in config.internal_topics(admin.nodes().await.map_err(failure)?.len()) {
             for (name, result) in admin.create_topics([topic], Execution::Apply).await {
                 match result {

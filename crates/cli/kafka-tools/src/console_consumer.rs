@@ -137,6 +137,7 @@ impl ConsoleConsumer {
     /// The consumer's configuration: the file, then `--command-property`, then the flags and the defaults of Kafka's
     /// tool.
     fn config(&self) -> Result<ConsumerConfig, Failure> {
+        // Unlike some admin tools, this one has no `--bootstrap-controller`.
         let no_controller = None;
         let connection = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone());
         let mut pairs = connection.pairs()?;
@@ -159,6 +160,7 @@ impl ConsoleConsumer {
                 "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
             )));
         }
+        // `default` sets a key only if it is not set yet, whereas `set` replaces its value.
         default(&mut pairs, "auto.offset.reset", if self.from_beginning { "earliest" } else { "latest" });
 
         if let Some(level) = &self.isolation_level {
@@ -184,6 +186,7 @@ impl ConsoleConsumer {
             }
         }
 
+        // `explain` rewords an error about `bootstrap.servers` so that it names the flag.
         let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connection.explain(&error))?;
         for warning in warnings.iter() {
             terminal::warn(&warning.to_string());

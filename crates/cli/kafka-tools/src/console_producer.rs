@@ -89,6 +89,8 @@ const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
 const LINGER_MS: &str = "1000";
 
 impl ConsoleProducer {
+    /// Sends each line of standard input as a record, until the input ends or a stop signal arrives. It has no output,
+    /// so the returned buffer of lines to print is empty.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         if self.line_reader != LINE_READER && self.line_reader != "kafka.tools.ConsoleProducer$LineMessageReader" {
             return Err(Failure::new(format!(
@@ -99,21 +101,28 @@ impl ConsoleProducer {
 
         let format = self.format()?;
         let no_controller = None;
+        // `connect` only collects the connection options. `connection.pairs` reads the file, and adds the server.
         let connection = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone());
         let mut pairs = self.pairs(connection.pairs()?);
         // Without a login in the properties, this adds that of the JAAS file that `KAFKA_OPTS` names.
         login_file::add_to_client(&mut pairs)?;
+        // `explain` names the flag in the error if the invalid key came from a flag.
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connection.explain(&error))?;
         for warning in warnings.iter() {
             terminal::warn(&warning.to_string());
         }
 
         let max_request_size = config.max_request_size;
+        // A send waits for a missing topic even if the brokers will not create it, instead of failing early.
         let waits_for_missing_topic = true;
         let mut sending = Sending::new(config, self.topic.clone(), waits_for_missing_topic)?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        // With `Content::Bytes`, a blank line is a record too. Only JSON input skips blank lines and warns of them.
+        // A line that is too long for `max_request_size` arrives as `Unread::TooLong`.
         let no_blank_warning = None;
         let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, no_blank_warning, max_request_size)?;
+        // `Stop` listens for SIGINT, SIGTERM and SIGHUP. After one of them, the calls that take it wait only briefly
+        // for the cluster.
         let mut stop = Stop::new()?;
 
         // The loop yields the failure that has ended it, or `None` at the end of the input and after a stop signal.

@@ -59,6 +59,7 @@ pub(crate) struct ConsoleShareConsumer {
 
 impl ConsoleShareConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        // The formatter escapes control characters if standard output is a terminal.
         let formatter = self.formatting.formatter()?.for_standard_output();
         // A negative count or timeout means no limit.
         let count = self.max_messages.and_then(|count| u64::try_from(count).ok());
@@ -69,10 +70,12 @@ impl ConsoleShareConsumer {
             return Err(Failure::new(format!("--group is '{group}' but `group.id` is '{other}': remove one of them")));
         }
 
+        // `default` sets a key only if the user's properties lack it.
         default(&mut pairs, "group.id", self.group.as_deref().unwrap_or(DEFAULT_ID));
         default(&mut pairs, "client.id", DEFAULT_ID);
         if count.is_some() {
-            // In this mode, a fetch acquires no more records than it requests, instead of whole batches.
+            // In this mode, a fetch acquires no more records than it requests, instead of whole batches. Other members
+            // cannot get an acquired record, even if this consumer exits before it prints it.
             default(&mut pairs, "share.acquire.mode", "record_limit");
         }
 
@@ -98,6 +101,7 @@ impl ConsoleShareConsumer {
                 Err(reason) => Err(Failure::new(reason)),
             }
         };
+        // `summary` makes the closing lines, such as the number of processed records.
         Ok(summary(sharing::run(consumer, count, is_idle, print).await?, self.enable_systest_events))
     }
 }
@@ -106,6 +110,7 @@ impl ConsoleShareConsumer {
 pub(super) fn properties(server: &str, file: Option<PathBuf>, more: &[(String, String)]) -> Result<Pairs, Failure> {
     let no_controller = None;
     let mut pairs = connect(Some(server.to_owned()), no_controller, file).pairs()?;
+    // `vltava` is the default client id, which the caller replaces with that of its tool.
     pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
     for (key, value) in more.iter().filter(|(key, _)| key != "bootstrap.servers") {
         set(&mut pairs, key, value);

@@ -126,6 +126,8 @@ const ONE_ACTION: &str =
     "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets";
 
 impl ConsumerGroups {
+    /// Runs the one action that the flags select, and returns its buffered output. `--validate-regex` needs no action
+    /// and no cluster.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let mut printed = Printed::new();
         if let Some(regex) = &self.validate_regex {
@@ -239,9 +241,11 @@ impl ConsumerGroups {
     }
 }
 
-/// Why the tool stops: a usage error, or an error from the cluster.
+/// Why the tool stops.
 enum Trouble {
+    /// A usage error, which gives the exit code 1.
     Call(String),
+    /// An error from the cluster, which is only printed.
     Cluster(String),
 }
 
@@ -268,6 +272,7 @@ pub(super) fn complain(printed: &mut Printed, reason: &str) {
 /// Groups of consumers, in the order in which Kafka's tool has them.
 async fn listed(admin: &Admin, filter: &GroupFilter) -> Result<Vec<GroupListing>, Trouble> {
     let listed = admin.list_groups(filter).await?;
+    // A broker that has failed would leave the list incomplete, so its error fails the whole call.
     if let Some(error) = listed.failed.into_values().next() {
         return Err(error.into());
     }
@@ -277,6 +282,7 @@ async fn listed(admin: &Admin, filter: &GroupFilter) -> Result<Vec<GroupListing>
         .into_iter()
         .filter(|group| group.kind == GroupKind::Consumer || matches!(group.protocol_type.as_str(), "consumer" | ""));
     let groups = groups.filter(|group| !matches!(group.kind, GroupKind::Share | GroupKind::Streams));
+    // The order is that of a Java hash map with the default capacity (`ANY_SIZE`) and the group ids as keys.
     Ok(java::in_hash_order(groups.collect(), java::ANY_SIZE, |group: &GroupListing| java::string_hash(&group.group_id)))
 }
 
@@ -295,7 +301,7 @@ fn states(list: &str) -> Result<Vec<String>, Trouble> {
     words(list).map(state).collect::<Option<_>>().ok_or_else(wrong)
 }
 
-/// Kafka's tool takes every kind, though it lists groups of consumers alone.
+/// The values of `--type`. Kafka's tool accepts every group type, although it lists only groups of consumers.
 const KINDS: [GroupKind; 4] = [GroupKind::Consumer, GroupKind::Classic, GroupKind::Share, GroupKind::Streams];
 
 fn kinds(list: &str) -> Result<Vec<GroupKind>, Trouble> {

@@ -58,11 +58,14 @@ pub(crate) struct DelegationTokens {
 }
 
 impl DelegationTokens {
+    /// Runs the chosen action, and returns its output, which the caller prints. An error of the action is part of that
+    /// output, so the lines before it are printed too.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         if [self.create, self.renew, self.expire, self.describe].into_iter().filter(|is_given| *is_given).count() != 1 {
             let words = "Command must include exactly one action: --create, --renew, --expire or --describe";
             return Err(Failure::new(words));
         }
+        // This tool has no `--bootstrap-controller`.
         let no_controller = None;
         let admin =
             connect(Some(self.bootstrap_server.clone()), no_controller, Some(self.command_config.clone())).admin()?;
@@ -103,6 +106,7 @@ impl DelegationTokens {
             owners => format!("Calling describe token operation for owners: [{}]", owners.join(", ")),
         });
         let tokens = admin.describe_delegation_tokens(self.owner_principal.iter().map(String::as_str)).await?;
+        // `text` writes no newline. Each row of the table starts with one.
         printed.text(format!("Total number of tokens : {}", tokens.len()));
         table(&tokens, printed);
         Ok(())
@@ -127,7 +131,7 @@ impl DelegationTokens {
     }
 }
 
-/// A negative time selects the server's default.
+/// `None` for a negative time. The broker then uses its default, or for `--expire` expires the token immediately.
 fn period(ms: i64) -> Option<Duration> {
     u64::try_from(ms).ok().map(Duration::from_millis)
 }
@@ -147,8 +151,10 @@ fn table(tokens: &[DelegationToken], printed: &mut Printed) {
     };
     row(["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"]);
     for token in tokens {
+        // The SCRAM password of a token is its HMAC in Base64.
         let hmac = token.password();
         let renewers = format!("[{}]", token.renewers.join(", "));
+        // `last_ms` is the latest expiry time that a renewal can set.
         let [issued, expires, last] = [token.issued_ms, token.expires_ms, token.last_ms].map(date);
         row([&token.id, &hmac, &token.owner, &token.requester, &renewers, &issued, &expires, &last]);
     }

@@ -23,7 +23,10 @@ pub(crate) struct DeleteRecords {
 }
 
 impl DeleteRecords {
+    /// Deletes the records, and returns the lines that Kafka's tool prints. An error in a partition is only printed,
+    /// and does not fail the command.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        // `before` has each partition with the offset below which its records are deleted.
         let before = input::parsed(&self.offset_json_file, from_json)?;
         let admin = self.bootstrap.connect().admin()?;
         // Kafka's tool prints the partitions in the order of a Java hash map.
@@ -33,6 +36,8 @@ impl DeleteRecords {
         let mut outcomes = admin.delete_records(before).await;
         printed.line("Records delete operation completed:");
         for key in keys {
+            // The low watermark is the new log start offset. `exception` formats an error as a Java exception with its
+            // class. The client returns an outcome for each requested partition.
             match outcomes.remove(&key) {
                 Some(Ok(low_watermark)) => printed.line(format!("partition: {key}\tlow_watermark: {low_watermark}")),
                 Some(Err(error)) => printed.line(format!("partition: {key}\terror: {}", exception(&error))),

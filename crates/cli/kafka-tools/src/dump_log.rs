@@ -134,6 +134,7 @@ impl DumpLog {
                 break;
             }
             valid_bytes = end;
+            // `parse_stored` also accepts the record formats 0 and 1.
             let Ok(batch) = BatchView::parse_stored(&bytes) else { break };
             printed.line(batch_line(&batch, position));
             if self.deep_iteration || self.prints_data() {
@@ -180,6 +181,7 @@ impl DumpLog {
                     -1 => -1,
                     base => batch::increment_sequence(base, (record.offset - header.base_offset()) as i32),
                 };
+                // The timestamp's label is the batch's timestamp type: `CreateTime` or `LogAppendTime`.
                 line_text.push_str(&format!(
                     "offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
                     record.offset,
@@ -189,6 +191,8 @@ impl DumpLog {
                     size(&record.value),
                     keys.join(",")
                 ));
+                // A control record is a transaction marker or a record of the KRaft quorum. It is printed decoded, in
+                // place of its key and value.
                 if header.is_control() {
                     line_text.push_str(&control(&record));
                 }
@@ -196,12 +200,13 @@ impl DumpLog {
             }
 
             if self.prints_data() && !header.is_control() {
+                // A text is `None` if that part is null, or if the decoder prints no key.
                 let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
                 let has_key = key.is_some();
                 if let Some(key) = &key {
                     line_text.push_str(&format!("key: {key}"));
                 }
-                // A separate space precedes whatever follows a key or the leading fields.
+                // A space separates the key from the payload. A line without a payload has no trailing space.
                 if has_key {
                     line_text.push(' ');
                 } else if value.is_none() {
@@ -226,7 +231,8 @@ impl DumpLog {
         printed: &mut Printed,
         mismatches: &mut Mismatches,
     ) -> std::io::Result<()> {
-        // `read_small` returns what it can decode of the file, and the corruption that it has found.
+        // `read_small` returns what it can decode of the file, and the corruption that it has found. The content is
+        // always of the requested kind.
         let (content, corruptions) = read_small(disk, path, FileKind::OffsetIndex)?;
         let SmallFile::OffsetIndex(entries) = content else { return Ok(()) };
         if entries.is_empty() {
@@ -376,11 +382,7 @@ fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result
         // A negative last offset means that the entry has no batch.
         if entry.last_offset >= 0 {
             // The snapshot stores the batch's last sequence. The first is `offset_delta` before it, with wraparound.
-            let first = if entry.last_sequence < 0 {
-                -1
-            } else {
-                batch::increment_sequence(entry.last_sequence, -entry.offset_delta)
-            };
+            let first = first_sequence(entry.last_sequence, entry.offset_delta);
             line.push_str(&format!(
                 "firstSequence: {first} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
                 entry.last_sequence, entry.last_offset, entry.offset_delta, entry.timestamp_ms
@@ -389,6 +391,11 @@ fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result
         printed.line(line);
     }
     Ok(())
+}
+
+/// Sequences have 31 bits, so the one before 0 is `i32::MAX`. A batch without sequences has -1.
+fn first_sequence(last_sequence: i32, offset_delta: i32) -> i32 {
+    if last_sequence < 0 { -1 } else { last_sequence.wrapping_sub(offset_delta) & i32::MAX }
 }
 
 /// Prints the aborted transactions of a transaction index.
@@ -430,5 +437,17 @@ impl Mismatches {
         print_result(&self.not_consecutive, "Non-consecutive offsets in ", |first, second| {
             format!("  {first} is followed by {second}")
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_sequence_wraps_around() {
+        assert_eq!(first_sequence(5, 2), 3);
+        assert_eq!(first_sequence(1, 2), i32::MAX);
+        assert_eq!(first_sequence(-1, 2), -1);
     }
 }

@@ -131,7 +131,8 @@ fn name_and_level(text: &str) -> Result<(&str, i16), Failure> {
 }
 
 impl Change {
-    /// Sends the changes in one request, and prints the outcome for each feature. Any failure gives exit code 1.
+    /// Sends the changes in one request, and prints the outcome for each feature. If one is rejected, the result is
+    /// still `Ok`, and `printed.fail` sets the exit code to 1.
     async fn run(&self, operation: Operation, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let levels = self.levels(operation, printed)?;
         let verb = match operation {

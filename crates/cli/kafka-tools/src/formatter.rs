@@ -36,12 +36,14 @@ const OF_COORDINATORS: &[(&str, CoordinatorLog, &[i16])] = &[
 /// The columns of the default formatter.
 #[derive(Clone, Debug)]
 pub(crate) struct Columns {
-    /// True if control characters in records are escaped.
+    /// True if control characters in records are escaped. `for_standard_output` sets it, not a property.
     escapes: bool,
     timestamp: bool,
     partition: bool,
     offset: bool,
+    /// The delivery count of a record from a share group.
     delivery: bool,
+    /// The record's leader epoch.
     epoch: bool,
     headers: bool,
     key: bool,
@@ -124,7 +126,7 @@ impl Formatter {
                 let decoded = document(*log, kinds, key, record.value.as_ref());
                 let decoded = decoded
                     .map_err(|error| format!("Could not read record at offset {} due to: {error}", record.offset))?;
-                // Kafka's formatters print no line break here.
+                // Kafka's formatters print no line break here. `json` escapes control characters on a terminal.
                 output.extend(terminal::json(decoded.unwrap_or_default()).into_bytes());
                 Ok(())
             }
@@ -148,7 +150,8 @@ impl Formatter {
 }
 
 impl Columns {
-    /// Applies the formatter's properties. By default, only the value is printed.
+    /// Applies the formatter's properties. By default, only the value is printed. An unknown property only causes a
+    /// warning, but an unknown deserializer is an error.
     fn new(properties: &[(String, String)]) -> Result<Columns, String> {
         let mut columns = Columns {
             escapes: false,
@@ -309,6 +312,10 @@ impl Deserializer {
             Deserializer::Boolean => match bytes {
                 [0] => "false".to_owned(),
                 [1] => "true".to_owned(),
+                // Java's bytes are signed.
+                [byte] => {
+                    return Err(format!("Unexpected byte received by BooleanDeserializer: {}", byte.cast_signed()));
+                }
                 _ => return Err(wrong(1)),
             },
             // The text of a UUID is what Kafka's serializer writes.
@@ -321,7 +328,7 @@ impl Deserializer {
     }
 }
 
-/// As Java prints it: always with a fraction.
+/// A number as Java prints it: always with a fraction. `java::double` leaves an infinity as Rust's `inf`.
 fn decimal(number: f64) -> String {
     java::double(number).replace("inf", "Infinity")
 }
@@ -439,5 +446,11 @@ mod tests {
         assert!(print(&[("key.deserializer", "com.example.Mine")], &record()).is_err());
         assert!(Formatter::new("com.example.Mine", &[]).is_err());
         assert_eq!((decimal(1.0), decimal(0.5)), ("1.0".to_owned(), "0.5".to_owned()));
+    }
+
+    #[test]
+    fn an_invalid_boolean_is_reported_with_its_value() {
+        let error = Deserializer::Boolean.text(&[0xff], &mut Vec::new()).unwrap_err();
+        assert_eq!(error, "Unexpected byte received by BooleanDeserializer: -1");
     }
 }

@@ -42,7 +42,7 @@ struct Rule {
 
 #[derive(Debug, PartialEq)]
 enum Numbers {
-    /// These, sorted; none means all.
+    /// These partitions, sorted. An empty list means all.
     Listed(Vec<i32>),
     /// From the first to before the second.
     Between(i32, i32),
@@ -59,6 +59,8 @@ impl Rule {
 }
 
 impl GetOffsets {
+    /// Prints `TOPIC:PARTITION:OFFSET` for each selected partition. A partition whose offset cannot be fetched gets a
+    /// line on standard error, and does not change the exit code.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let spec = spec(&self.time)?;
         let rules = self.rules()?;
@@ -83,6 +85,7 @@ impl GetOffsets {
         // Kafka sorts by the partition's name as text.
         partitions.sort_by_cached_key(ToString::to_string);
         let asked = partitions.iter().map(|key| (key.clone(), spec));
+        // With this isolation level, the latest offset is the high watermark, and not the last stable offset.
         let mut offsets = admin.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
 
         let mut printed = Printed::new();

@@ -59,6 +59,7 @@ impl Groups {
         printed.line(format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));
         for group in &groups {
             let cells = [group.group_id.as_str(), group.kind.name(), group.protocol_type.as_str()];
+            // `terminal::name` escapes control characters on a terminal, and leaves the text unchanged for a script.
             printed.line(cells.map(|cell| format!("{:<width$} ", terminal::name(cell))).concat());
         }
         Ok(printed)

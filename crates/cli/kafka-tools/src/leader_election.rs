@@ -46,6 +46,7 @@ enum Election {
 }
 
 impl LeaderElection {
+    /// Runs the election, and returns the output of Kafka's tool.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         // `None` selects all partitions.
         let partitions: Option<Vec<TopicPartition>> = match (&self.path_to_json_file, &self.topic, self.partition) {
@@ -94,10 +95,12 @@ impl LeaderElection {
             printed.line(format!("Valid replica already elected for partitions {}", names(needless)));
         }
         if !failed.is_empty() {
+            // `error` writes to standard error, and `fail` sets the exit code to 1.
             printed.error(format!("{} replica(s) could not be elected", failed.len()));
             printed.fail();
         }
         for (key, error) in failed {
+            // `exception` formats the error as Java prints it, with the exception's class and message.
             let error = exception(&error);
             printed.line(format!("Error completing leader election ({name}) for partition: {key}: {error}"));
         }

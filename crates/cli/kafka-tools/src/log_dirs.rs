@@ -30,6 +30,8 @@ pub(crate) struct LogDirs {
 }
 
 impl LogDirs {
+    /// Prints two status lines and one line of JSON, in the format of Kafka's tool. It fails if the request to any
+    /// selected broker fails. The error of a single directory is part of the JSON.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         if !self.describe {
             return Err(Failure::new("Missing required argument \"[describe]\""));

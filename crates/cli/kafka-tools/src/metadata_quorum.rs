@@ -70,6 +70,7 @@ struct RemoveController {
 }
 
 impl MetadataQuorum {
+    /// Runs the subcommand, and returns its output for the caller to print. A dry run does not connect to the cluster.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let mut printed = Printed::new();
         match self.verb {
@@ -86,6 +87,8 @@ impl MetadataQuorum {
                 }
                 let prefix = if verb.dry_run { "DRY RUN of removing " } else { "Removed " };
                 printed.line(format!("{prefix}KRaft controller {id} with directory id {directory}"));
+                // A controller's registration is a record in the cluster's metadata, and stays when it leaves the voter
+                // set.
                 if verb.unregister && verb.dry_run {
                     printed.line(format!("DRY RUN of unregistering KRaft controller {id}"));
                 } else if verb.unregister {
@@ -218,6 +221,7 @@ impl AddController {
             let mut connect = bootstrap.connect()?;
             // The file is the controller's and not a client's, so the connection takes only its security settings.
             connect.command_config = None;
+            // `setting` has the keys that `-X` would give.
             connect.setting = security_settings(client_properties(file)?);
             connect.admin()?.add_raft_voter(id, directory, &endpoints).await?;
         }

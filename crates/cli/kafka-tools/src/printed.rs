@@ -7,7 +7,7 @@ use terminal::exit::Failure;
 use terminal::output::{explain, meaning};
 use vltava_client::AdminError;
 
-/// Lines for standard output and standard error, in the order of a tool's work.
+/// Buffers a tool's lines for standard output and standard error until `print`.
 #[derive(Debug, Default)]
 pub(crate) struct Printed {
     out: String,
@@ -50,13 +50,13 @@ impl Printed {
         self.err.push_str(&format!("{line}\n"));
     }
 
-    /// The tool ends with exit code 1.
-    /// It does not stop the tool.
+    /// Sets the exit code to 1, without stopping the tool.
     pub(crate) fn fail(&mut self) {
         self.failed = true;
     }
 
-    /// `ToolsUtils.prettyPrintTable`: each column padded to its widest cell, and a tab after it.
+    /// Adds a table in the format of Kafka's `ToolsUtils.prettyPrintTable`: each cell is padded to the widest of its
+    /// column, and followed by a tab.
     pub(crate) fn table(&mut self, header: &[&str], rows: &[Vec<String>]) {
         // `name` escapes control characters on a terminal, and leaves a cell unchanged for a script.
         let rows: Vec<Vec<String>> =

@@ -80,6 +80,8 @@ const ONE_ACTION: &str = "Command must include exactly one action: --generate, -
 type Directories = BTreeMap<TopicPartitionReplica, String>;
 
 impl ReassignPartitions {
+    /// Runs the one action that the flags select. Returns the buffered output and the exit status. Errors that occur
+    /// before the action starts, such as an invalid plan file, are returned as `Err`.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let actions = [self.generate, self.execute, self.verify, self.cancel, self.list];
         if actions.into_iter().filter(|action| *action).count() != 1 {
@@ -101,7 +103,8 @@ impl ReassignPartitions {
                 execute::cancel(&self, &admin, &plan, &directories, &mut printed).await
             }
         };
-        // Kafka's tool prints even this error on standard output.
+        // Like Kafka's tool, this prints the action's error on standard output, after the lines that it has produced so
+        // far. `fail` sets the exit code to 1.
         if let Err(failure) = done {
             printed.line(failure);
             printed.fail();
@@ -147,6 +150,7 @@ impl ReassignPartitions {
         }
 
         let random = Random::system();
+        // The random numbers choose each topic's first broker, and the shift of its followers.
         let proposed = propose_reassignment(&current, &brokers, || random.next_u64())?;
         let directories = directories_of(admin, &current).await;
         printed.line(format!("Current partition replica assignment\n{}\n", plan_text(&current, &directories)));
@@ -162,7 +166,7 @@ fn named<'a, T: ?Sized, U: AsRef<T>>(value: &'a Option<U>, flag: &str) -> Result
     value.as_ref().map(AsRef::as_ref).ok_or_else(|| Failure::new(format!("Missing required argument \"[{flag}]\"")))
 }
 
-/// The topics of a file, each once.
+/// The topics of `--topics-to-move-json-file`. A topic that is listed twice is an error.
 fn topics(bytes: &[u8]) -> Result<BTreeSet<String>, String> {
     let document = input::json(bytes)?;
     let entries = document.get("topics").and_then(Value::as_array);

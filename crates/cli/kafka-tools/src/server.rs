@@ -56,6 +56,7 @@ impl ServerStart {
     fn run(self) -> Result<ExitCode, Failure> {
         match self.daemon {
             true => self.in_background().map(|()| ExitCode::SUCCESS),
+            // `Serve` is the command `vltava serve`, which runs the node in this process.
             false => Serve::of(self.file, self.overrides).run(),
         }
     }
@@ -132,7 +133,7 @@ impl ServerStop {
         }
         let Some(settings) = node.settings() else { return false };
         let value = |key: &str| settings.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.as_str());
-        // A node without a file is number 1 and has both roles.
+        // These are the defaults of a node without a file.
         let id = value("node.id").unwrap_or("1").parse().ok();
         let roles = value("process.roles").unwrap_or("broker,controller");
         let role = self.process_role.map(|role| match role {

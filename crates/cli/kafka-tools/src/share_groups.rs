@@ -125,20 +125,24 @@ impl ShareGroups {
             printed.text(table(&[("GROUP", 15), ("STATE", 0)], rows, verbose));
         } else {
             for group in groups.iter() {
+                // `terminal::name` escapes control characters on a terminal, and leaves a script's input unchanged.
                 printed.line(terminal::name(&group.group_id));
             }
         }
         Ok(())
     }
 
-    /// DeleteGroups applies to groups of every type, so the type is checked first.
+    /// Deletes the selected groups if they are empty share groups. DeleteGroups applies to groups of every type, so the
+    /// type is checked first. Failures are printed in the words of Kafka's tool, and leave the exit code at 0.
     async fn delete(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let known = admin.describe_groups(self.groups(admin).await?).await;
         let mut deleted = Vec::new();
         let mut failed = Vec::new();
-        // Kafka's tool goes through the groups in the order of a copied Java hash map.
+        // Kafka's tool goes through a copy of a Java hash map. `java::copied` reproduces its order, so that the outputs
+        // are equal.
         for id in java::copied(known.keys().cloned().collect(), |id: &String| java::string_hash(id)) {
             let name = format!("'{}'", terminal::name(&id));
+            // `exception` formats an error as Java prints it, and `class` names the Java exception for an error code.
             let error = match &known[&id] {
                 Err(error) => Some(exception(error)),
                 Ok(group) if group.kind != GroupKind::Share => {

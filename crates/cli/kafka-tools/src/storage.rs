@@ -107,9 +107,11 @@ fn random_uuid() -> Uuid {
     }
 }
 
-/// Reports all problems of a directory at once. Any problem gives exit code 1.
+/// `kafka-storage info`: prints the log directories that the file `config` names, their `meta.properties` (`NAME`), and
+/// the problems of all of them. Any problem gives exit code 1.
 fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
     let no_overrides = &[];
+    // The second result has the warnings about the settings, which this tool does not print.
     let (settings, _) = config_file::load(Some(config), no_overrides)?;
     let mut paths: BTreeSet<&str> = settings.log_dirs().iter().map(String::as_str).collect();
     paths.insert(settings.metadata_log_dir());

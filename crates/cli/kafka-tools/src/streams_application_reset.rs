@@ -56,7 +56,9 @@ pub(crate) struct ApplicationReset {
 }
 
 impl ApplicationReset {
+    /// Resets the group's offsets, then deletes the internal topics, and returns the buffered output.
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        // This tool has no `--bootstrap-controller`.
         let no_controller = None;
         let admin = connect(Some(self.bootstrap_server.clone()), no_controller, self.command_config.clone()).admin()?;
         let exists = self.require_stopped(&admin).await?;
@@ -75,6 +77,8 @@ impl ApplicationReset {
             printed.line(format!("Topic: {} Partition: {} Offset: {offset}", key.topic, key.partition));
         }
         printed.line(format!("Deleting inferred internal topics [{}]", internal_topics.join(", ")));
+        // The offsets are already reset. So a failed deletion keeps the output above, and `fail` sets the exit code to
+        // 1.
         match if self.dry_run { Ok(()) } else { delete_topics(&admin, internal_topics).await } {
             Ok(()) => printed.line("Done."),
             Err(reason) => {
@@ -127,17 +131,19 @@ impl ApplicationReset {
         Ok(targets)
     }
 
+    /// Whether the flags name this topic, as `topic` or as `topic:0`.
+    fn is_input_or_intermediate(&self, topic: &str) -> bool {
+        let mut named = self.input_topics.iter().chain(&self.intermediate_topics);
+        named.any(|text| text.split(':').next() == Some(topic))
+    }
+
     /// The application's internal topics. The topics of "shop-eu" also start with "shop-", so those that fit a group
     /// with a longer id are deleted only if `--internal-topics` names them.
     async fn topics_to_delete(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
         let id = &self.application_id;
         let mut topics: Vec<String> =
             admin.list_topics().await.map_err(failure)?.into_iter().map(|topic| topic.name).collect();
-        topics.retain(|topic| {
-            is_internal_topic(id, topic)
-                && !self.input_topics.contains(topic)
-                && !self.intermediate_topics.contains(topic)
-        });
+        topics.retain(|topic| is_internal_topic(id, topic) && !self.is_input_or_intermediate(topic));
 
         if let Some(topic) = self.internal_topics.iter().find(|topic| !topics.contains(topic)) {
             return Err(Failure::new(format!(
@@ -196,6 +202,7 @@ pub(super) async fn reset_offsets(
     execute: bool,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let mut offsets = BTreeMap::new();
+    // `plan_group_offsets` resolves each target, such as a time or the earliest offset, and changes nothing.
     for (key, planned) in admin.plan_group_offsets(group, targets).await.map_err(failure)? {
         let planned = planned.map_err(|error| Failure::new(format!("partition {key}: {}", message(&error))))?;
         offsets.insert(key, planned.offset);
@@ -215,4 +222,18 @@ pub(super) async fn delete_topics(admin: &Admin, topics: Vec<String>) -> Result<
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_that_is_named_with_a_partition_is_exempt_from_deletion() {
+        let line = "reset --application-id a --input-topics a-x-changelog:0 --intermediate-topics a-y-repartition";
+        let tool = ApplicationReset::try_parse_from(line.split(' ')).unwrap();
+        assert!(tool.is_input_or_intermediate("a-x-changelog"));
+        assert!(tool.is_input_or_intermediate("a-y-repartition"));
+        assert!(!tool.is_input_or_intermediate("a-z-changelog"));
+    }
 }

@@ -109,6 +109,7 @@ impl StreamsGroups {
             };
             if let Err(reason) = done {
                 printed.error(format!("Error: streams group '{}': {reason}", terminal::name(&name)));
+                // `fail` only sets the exit code to 1, so the remaining groups are still processed.
                 printed.fail();
             }
         }
@@ -141,8 +142,10 @@ impl StreamsGroups {
         } else if self.delete_offsets {
             offsets::delete(self, admin, group, printed).await?;
         } else {
+            // Only `--reset-offsets` remains, because clap requires an action and `run` has handled `--list`.
             offsets::reset(self, admin, group, printed).await?;
         }
+        // A reset without `--execute` is a dry run, which must delete no topic.
         if self.delete || self.execute { delete_topics(admin, internal_topics).await } else { Ok(()) }
     }
 

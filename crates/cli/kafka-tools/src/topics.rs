@@ -104,6 +104,7 @@ impl Topics {
         self.check()?;
         let mut printed = Printed::new();
         if !self.delete_config.is_empty() {
+            // This only prints to standard error. The command continues, and does not fail for it.
             printed.error(DELETE_CONFIG);
         }
         let admin = self.bootstrap.connect().admin()?;
@@ -125,9 +126,10 @@ impl Topics {
         Ok(printed)
     }
 
-    /// Rejects flags that exclude each other.
+    /// Rejects missing flags, and flags that exclude each other. The messages put a flag's name in brackets, as Kafka's
+    /// tool does.
     fn check(&self) -> Result<(), Failure> {
-        // This is true if any of the filters for unhealthy partitions is given.
+        // This is true with `--unavailable-partitions`, or with one of the three filters on the size of the ISR.
         let has_health_filter = self.unwell().asked();
         // A flag that is `set` is an error unless it `fits` the other flags.
         let check_flag = |set: bool, flag: &str, fits: bool| match set && !fits {
@@ -149,7 +151,11 @@ impl Topics {
         check_flag(self.partitions.is_some(), "[partitions]", self.create || self.alter)?;
         check_flag(self.replication_factor.is_some(), "[replication-factor]", self.create)?;
         check_flag(self.replica_assignment.is_some(), "[replica-assignment]", self.create || self.alter)?;
-        check_flag(has_health_filter || self.topics_with_overrides, "[under-replicated-partitions]", self.describe)?;
+        check_flag(self.under_replicated_partitions, "[under-replicated-partitions]", self.describe)?;
+        check_flag(self.under_min_isr_partitions, "[under-min-isr-partitions]", self.describe)?;
+        check_flag(self.at_min_isr_partitions, "[at-min-isr-partitions]", self.describe)?;
+        check_flag(self.unavailable_partitions, "[unavailable-partitions]", self.describe)?;
+        check_flag(self.topics_with_overrides, "[topics-with-overrides]", self.describe)?;
         check_flag(has_health_filter, "[topics-with-overrides]", !self.topics_with_overrides)?;
         check_flag(self.if_exists, "[if-exists]", self.alter || self.delete || self.describe)?;
         check_flag(self.if_not_exists, "[if-not-exists]", self.create)?;
@@ -244,6 +250,7 @@ impl Topics {
     /// Raises the partition count of each matching topic.
     async fn alter(&self, admin: &Admin) -> Result<(), String> {
         let topics = self.existing(admin).await?;
+        // `check` has made sure that `--alter` comes with `--partitions`.
         let total = self.partitions.unwrap_or_default();
         let assigned: Vec<Vec<i32>> = self.assignment()?.into_values().collect();
         let mut new = BTreeMap::new();
@@ -345,6 +352,7 @@ fn first_failure<V>(mut outcomes: impl Iterator<Item = Result<V, AdminError>>) -
 fn headline(described: &DescribedTopic) -> String {
     let topic = &described.topic;
     let entries: Vec<&ConfigEntry> = described.configs.iter().collect();
+    // `ANY_SIZE` is the default capacity of a Java hash map.
     let entries = java::in_hash_order(entries, java::ANY_SIZE, |entry| java::string_hash(&entry.name));
     let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default);
     let set: Vec<String> =
@@ -362,6 +370,7 @@ fn headline(described: &DescribedTopic) -> String {
 /// A partition's line. `Elr` stands for its eligible leader replicas, and is `N/A` if the broker does not report them.
 fn line(described: &DescribedTopic, partition: &PartitionDescription) -> String {
     let known = |ids: &Option<Vec<i32>>| ids.as_deref().map_or_else(|| "N/A".to_owned(), list);
+    // `moved` returns the partition's reassignment, if one is in progress.
     let moved = described.moved(partition).map(|moved| {
         format!("\tAdding Replicas: {}\tRemoving Replicas: {}", list(&moved.adding), list(&moved.removing))
     });
@@ -376,4 +385,16 @@ fn line(described: &DescribedTopic, partition: &PartitionDescription) -> String 
         known(&partition.eligible_leader_replicas),
         known(&partition.last_known_elr),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_without_describe_is_named_in_the_error() {
+        let line = "topics --bootstrap-server b:1 --list --unavailable-partitions";
+        let tool = Topics::try_parse_from(line.split(' ')).unwrap();
+        assert!(tool.check().unwrap_err().to_string().contains("[unavailable-partitions]"));
+    }
 }

@@ -202,13 +202,14 @@ async fn describe(admin: &Admin, id: &str, printed: &mut Printed) -> Result<(), 
 }
 
 /// Prints the producers that the partition's leader knows. `broker` is the value of `--broker-id`, which must name that
-/// leader.
+/// leader, because `Admin::describe_producers` cannot query a follower.
 async fn producers(
     admin: &Admin,
     key: &TopicPartition,
     broker: Option<i32>,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
+    // A failed lookup leaves the leader unknown, which matters only with `--broker-id`.
     let leader = admin.describe_topics([&*key.topic]).await.remove(&*key.topic);
     let leader = leader.and_then(Result::ok).and_then(|topic| {
         topic
@@ -221,9 +222,11 @@ async fn producers(
         return Err(Failure::new(format!("--broker-id: only the leader of {key} can be queried; remove the flag")));
     }
 
+    // There is one outcome, for the one partition.
     for outcome in admin.describe_producers([key.clone()]).await.into_values() {
         let found = outcome
             .map_err(|error| failed(&format!("Failed to describe producers for partition {key} on leader"), &error))?;
+        // An unknown coordinator epoch is shown as -1, and a producer without an open transaction has `None`.
         let rows = found.into_iter().map(|producer| {
             vec![
                 producer.producer_id.to_string(),
@@ -252,6 +255,7 @@ impl Abort {
     async fn run(&self, admin: &Admin) -> Result<(), Failure> {
         let partition = TopicPartition::new(self.topic.as_str(), self.partition);
         let abort = match (self.start_offset, self.producer_id) {
+            // `beginning_at` finds the open transaction in the partition's producer state.
             (Some(offset), _) => beginning_at(admin, &partition, offset)
                 .await
                 .map_err(|error| {

@@ -150,8 +150,10 @@ impl VerifiableShareConsumer {
         print("records_consumed", json!({ "count": records.len(), "partitions": partitions })).await
     }
 
-    /// Removes the records that it does not renew, and returns the number of successful acknowledgements.
-    /// `round` counts the earlier rounds of these records. It moves a renewed record on to the pattern's next type.
+    /// Acknowledges the records as `--ack-pattern` says, and prints one event for each partition. Only the renewed
+    /// records stay in `records`: a renewal extends the acquisition lock, so they need another acknowledgement.
+    /// `round` counts their earlier rounds, and moves them on to the pattern's next type.
+    /// Returns the number of successful acknowledgements, including the renewals.
     async fn acknowledge(
         &self,
         consumer: &mut ShareConsumer,
@@ -200,10 +202,12 @@ impl VerifiableShareConsumer {
     }
 }
 
-/// Fails if standard output is closed, so that no record is accepted without its event.
+/// Prints one event as a line of JSON. It fails if standard output is closed, so that no record is accepted without
+/// its event.
 async fn print(name: &str, mut fields: Value) -> Result<(), Failure> {
     fields["timestamp"] = json!(Clock::system().now_ms());
     fields["name"] = json!(name);
+    // On a terminal, `terminal::json` escapes the control characters that JSON allows in strings.
     let line = terminal::json(fields.to_string()) + "\n";
     if write(line.into_bytes()).await? { Ok(()) } else { Err(Failure::new("standard output is closed")) }
 }

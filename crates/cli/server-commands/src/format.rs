@@ -93,6 +93,7 @@ impl Format {
 impl How {
     /// Formats the directories, and returns which were formatted.
     pub fn run(self) -> Result<Formatted, Failure> {
+        // The empty list means that no `KEY=VALUE` pairs override the file.
         let (settings, warnings) = config_file::load(Some(&self.config), &[])?;
         // A doubtful value is valid and in force, but probably not what the operator meant. Other warnings are not
         // printed.
@@ -118,6 +119,8 @@ impl How {
         let formatted = format.run(&Disk::os(), &settings, &Clock::system())?;
 
         // A standalone voter never joins the controllers that the configuration names, so there could be two quorums.
+        // `directories` has only those that this run has formatted, and `Voter` marks a metadata log that was given its
+        // initial voters.
         let is_new_voter = formatted.directories.iter().any(|(_, purpose)| *purpose == DirectoryUse::Voter);
         if format.standalone && is_new_voter && broker::names_other_controllers(&settings) {
             terminal::warn(

@@ -64,10 +64,11 @@ impl Serve {
         Serve { file, from_env: false, set: Vec::new(), log: "info".to_owned(), check: false }
     }
 
-    /// Runs a proxy until it gets a signal.
+    /// Runs a proxy until it gets a signal. With `--check`, it only checks the configuration and returns.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
-        // `expansion` is what the proxy inherits from the certificates in `vltava.identity.dir`.
+        // `vltava.identity.dir` names a directory of certificates, from which the proxy inherits TLS keys. `pairs`
+        // already has those keys. `expansion` lists them, with the logins whose permissions the process checks.
         let (pairs, expansion) = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
         let (config, warnings) = configure(pairs)?;
         let process = OwnProcess {
@@ -135,6 +136,7 @@ impl HttpService for rest_proxy::Proxy {
 
 /// Configures the proxy inside a node. It connects to the node when it gets its first request.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    // This is the key `schema.registry.url` with its value, if the node runs a Schema Registry.
     let registry = setup.registry_url();
     // The proxy reads the protocol of its Kafka clients under the prefix `client.`.
     let own = setup.properties.into_iter().map(|(key, value)| match key.as_str() {

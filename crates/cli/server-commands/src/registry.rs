@@ -46,11 +46,14 @@ struct Serve {
 }
 
 impl Registry {
-    /// Runs the command.
+    /// Runs a Schema Registry until the process gets a signal. With `--check`, it only checks the configuration.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
+        // `read_properties` merges the file, keys from environment variables, and `--set`. This command reads no keys
+        // from the environment.
         let no_variables = Vec::new();
-        // `expansion` is what the registry inherits from the certificates in `vltava.identity.dir`.
+        // `expansion` records the keys, such as the TLS login, that were derived from the certificates in
+        // `vltava.identity.dir`. The process needs it to check that this login is not a super user.
         let (pairs, expansion) = read_properties(Service::Registry, serve.file.as_deref(), no_variables, &serve.set)?;
         let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
         let process = OwnProcess {
@@ -72,6 +75,7 @@ impl HttpService for schema_registry::Registry {
         config.http()
     }
 
+    /// The registry reports its conditions, the problems that an operator must see, in the name of its schemas topic.
     fn owner(config: &RegistryConfig) -> Option<conditions::Owner> {
         Some(conditions::Owner::Topic(config.topic().to_owned()))
     }

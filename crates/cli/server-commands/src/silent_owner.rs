@@ -1,8 +1,8 @@
-//! Tests whether a bucket's owner of release 0.1.0 still runs. An idle one leaves no trace in the bucket, so this
-//! connects to the listeners in its backup. It sends no credentials.
+//! Tests whether a bucket's owner still runs, if that owner is of release 0.1.0. An idle one leaves no trace in the
+//! bucket, so this connects to the listeners that its last metadata backup names. It sends no credentials.
 //!
-//! The owner is the one cluster that may write to a bucket. A restore or a claim must not take the bucket while it
-//! runs.
+//! The owner is the one cluster that may write to a bucket of the object store. Another cluster must not take the
+//! bucket while the owner runs.
 
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ const MAX_RESPONSE_BYTES: u32 = 1 << 20;
 
 /// Fails if such an owner responds, unless it is the cluster `own_id`.
 pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Failure> {
+    // `silent_owner` returns `None` if there is no owner or no readable backup, and for an owner of a later release,
+    // whose state the bucket itself shows.
     let Some(owner) = broker::silent_owner(store).await?.filter(|owner| owner.cluster_id != own_id) else {
         return Ok(());
     };

@@ -1,4 +1,4 @@
-//! `vltava store`: checks an object store, claims it for a cluster, and lists what it holds without need.
+//! `vltava store`: checks an object store, claims it for a cluster, and lists the objects that nothing needs.
 //!
 //! A store's owner is the one cluster that may write to it. Its incarnation is a number that rises with each restore or
 //! claim of the store.
@@ -246,11 +246,14 @@ impl Check {
                 "problem": error.map(|error| error.problem()), "remedy": error.and_then(|error| error.remedy()),
             }));
             if let Some(error) = error {
+                // `refuse` records a failure in the report, with the kind and the name of what has failed. `set`,
+                // below, adds a member to the report's JSON form.
                 report.refuse("step", step.name, error);
             }
         }
 
         let mut is_ready = steps.iter().all(|step| step.result.is_ok());
+        // The second argument is the text for a table without rows.
         report.table(&table, "");
         // These are settings of the bucket or the client that cost money without need.
         let warnings = if is_ready { store.cost_warnings().await } else { Vec::new() };
@@ -259,7 +262,14 @@ impl Check {
         }
         report.set("warnings", warnings);
 
-        let owner = if is_ready { broker::owning_cluster(store).await.ok().flatten() } else { None };
+        // The owner is `None` if the store has none yet. It is read only from a store that works.
+        let owner = if is_ready { broker::owning_cluster(store).await } else { Ok(None) };
+        // An owner that cannot be read may be another cluster.
+        if let Err(error) = &owner {
+            report.refuse("owner", store.url(), error);
+            is_ready = false;
+        }
+        let owner = owner.ok().flatten();
         if let Some(owner) = &owner {
             report.line(format!("it belongs to cluster {owner}"));
             if let Some(own) = formatted_cluster(keys).filter(|own| own != owner) {

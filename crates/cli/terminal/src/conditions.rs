@@ -1,10 +1,12 @@
 //! How conditions are printed: by `vltava cluster conditions`, and below the description of their subject.
+//!
+//! A condition is a current problem that a process has raised. Its subject is what it is about, such as a node.
 
 use conditions::{Active, Subject};
 
 use crate::output::{Report, time};
 
-/// A description prints this many. Its JSON has all.
+/// The maximum number of conditions that `add` prints. The JSON has all.
 const MAX_DESCRIBED: usize = 10;
 
 /// Prints one condition.
@@ -18,7 +20,8 @@ pub fn print(report: &mut Report, active: &Active) {
     report.line(format!("  remedy   {}", active.remedy));
 }
 
-/// Adds conditions to a description. Its JSON gets the field `conditions` only if there are any.
+/// Appends conditions to the report that describes their subject, such as a topic. The report's JSON gets the field
+/// `conditions` only if there are any.
 pub fn add(report: &mut Report, conditions: &[Active]) {
     if conditions.is_empty() {
         return;

@@ -35,10 +35,12 @@ pub fn arguments(flag: &str, arguments: &[String]) -> Result<Pairs, Failure> {
     arguments.iter().map(split).collect()
 }
 
-/// Resolves variables and JAAS files and validates the keys. Warnings about variables are added to `warnings`, and
-/// those about keys are returned.
+/// Parses a node's settings from `pairs`, after resolving variables of the form `${provider:path:key}`, and adds the
+/// logins that are configured elsewhere. Warnings about variables are added to `warnings`. Those about keys are
+/// returned, so that the caller can filter them.
 pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings, Vec<Warning>), Failure> {
     let written = pairs.clone();
+    // `look_up` replaces the variables of config providers in place, so `pairs` keeps the order of `written`.
     warnings.extend(look_up(&mut pairs)?);
     let (settings, key_warnings) = Settings::from_properties(&pairs).map_err(|errors| {
         // A value from a config provider may be a secret.
@@ -47,10 +49,13 @@ pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings,
         Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
     })?;
 
-    // The JAAS file and Strimzi's options in the environment can add logins. The keys are then parsed again.
+    // `of_node` returns a `sasl.jaas.config` from the JAAS file for each SASL listener and mechanism that has none, so
+    // it needs the parsed settings.
     let logins = login_file::of_node(&settings)?;
     let has_logins = !logins.is_empty();
     pairs.extend(logins);
+    // `add` writes the options for Strimzi's login classes from environment variables into `sasl.jaas.config`, and
+    // returns whether it has. After either addition the keys are parsed again, but the first warnings are kept.
     let settings = match crate::strimzi_options::add(&mut pairs) || has_logins {
         true => Settings::from_properties(&pairs).map_err(Failure::all)?.0,
         false => settings,

@@ -19,13 +19,15 @@ const CODES: [(ErrorCode, ResourceType); 4] = [
     (ErrorCode::TransactionalIdAuthorizationFailed, TransactionalId),
 ];
 
-/// What the one command of this process has met.
+/// The denials that the command of this process has encountered.
 #[derive(Default)]
 pub(crate) struct Noticed {
+    /// The denials whose operation is known.
     pub(crate) known: BTreeSet<Denial>,
-    /// Those of the HTTP services, each with the principal, which an explicit login can make another one.
+    /// The denials from HTTP services, each with its principal. With an explicit login, that can differ from the
+    /// caller's.
     pub(crate) of_services: BTreeSet<(String, Denial)>,
-    /// The errors that name no operation.
+    /// The errors that name no operation, each with the resource type that its error code implies.
     pub(crate) others: Vec<(ResourceType, String)>,
 }
 
@@ -64,8 +66,9 @@ pub(crate) fn notice(error: &str) {
     if is_denial_of_another(error) {
         return;
     }
-    // A denial that names its operation is best. Next is a service's, and last a bare error code, which has only the
-    // type of the resource.
+    // The text of a producer's or a consumer's error yields the resource and the operation, and that of an HTTP service
+    // also the principal. Any other error has at most an error code, which yields only the type of the resource, so
+    // `grants.rs` must infer the rest from the command.
     if let Some(denial) = Denial::in_error(error) {
         return add(denial);
     }

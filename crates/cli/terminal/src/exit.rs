@@ -61,12 +61,13 @@ impl Failure {
         for message in self.messages {
             // An authorization error is recorded, so that the command can end with advice on the missing ACL.
             crate::denials::notice(&message);
+            // `visible` escapes control characters, including line feeds.
             screen::error(&if self.is_one_line { screen::visible(&message) } else { message });
         }
         ExitCode::from(self.code)
     }
 
-    /// The same for a caller that expects JSON: `{"error": "…"}`.
+    /// Prints `{"error": "…"}` to standard output, and then reports the failure as `report` does.
     pub fn report_as_json(self) -> ExitCode {
         screen::tell(&screen::json(format!("{}\n", json!({ "error": self.to_string() }))));
         self.report()
@@ -81,9 +82,9 @@ impl Display for Failure {
 
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
-        // A cluster's error gets the same text whether the whole request has failed or only a part.
         let error: &(dyn std::error::Error + 'static) = &error;
-        // `explain` takes an `AdminError`, so that is the type of the downcast. It adds the meaning and a remedy.
+        // The downcast is to `AdminError`, for which `explain` adds the meaning and a remedy. So an error that ends the
+        // whole command gets the same text as one that a command reports for a single resource.
         let failure =
             error.downcast_ref().map_or_else(|| Failure::new(error), |refused| Failure::new(explain(refused)));
         // These errors of the client can quote names from the cluster.

@@ -71,10 +71,11 @@ const NEEDS: &[Need] = &[
 /// These commands read the cluster and all its topics, but stop at the first denial. So one grant is not enough.
 const MONITORING: [&str; 2] = ["cluster health", "cluster safe-to-stop"];
 
-/// Prints the grants for the recorded denials to standard error. Must not be called within a runtime.
+/// Prints to standard error how to grant the permissions that the command lacked. `crate::denials` has collected them
+/// from the errors that the command printed. Must not be called within a runtime, because `principal` starts one.
 pub fn advise(matches: &ArgMatches) {
-    // `denials` name their operations, `of_services` come from HTTP services, and `others` are error texts with only
-    // the type of the resource.
+    // `denials` name their operations. `of_services` come from HTTP services, each with its principal, which can differ
+    // from that of the Kafka connection. `others` are error texts with only the type of the resource.
     let Noticed { known: mut denials, of_services, others } = crate::denials::take();
     for (principal, denial) in of_services.iter().take(MAX_GRANTS) {
         print(Some(principal), denial);
@@ -153,8 +154,8 @@ fn needed(command: &str, arguments: &ArgMatches, kind: ResourceType, error: &str
     names.into_iter().map(denial).collect()
 }
 
-/// The principal as a broker reports it. Apache Kafka does not, and there a password's user is the usual one.
-/// `None` if neither is known, or after any error.
+/// The principal of the command's `connection` settings, as a broker reports it. Apache Kafka does not report it, so
+/// there it is derived from the login's user name. `None` if neither is known, or after any error.
 fn principal(connection: &[(String, String)]) -> Option<String> {
     let found = block_on(async {
         let (config, _) = AdminConfig::from_properties(connection.iter().cloned())?;

@@ -77,6 +77,7 @@ pub fn without_comments(text: &str) -> String {
             (false, [b'/', b'*', ..]) => rest[2..].find("*/").map_or((rest.len(), false), |end| (end + 4, true)),
             _ => (first.len_utf8(), false),
         };
+        // The first byte is enough: quotes and backslashes are ASCII, and those inside a comment must not count.
         nesting.advance(rest.as_bytes()[0]);
         kept.extend(rest[..length].chars().map(|c| if is_comment && c != '\n' { ' ' } else { c }));
         rest = &rest[length..];

@@ -123,6 +123,7 @@ const IGNORED: [(&str, &str); 33] = [
 #[derive(Clone, Default)]
 pub(crate) struct JavaOptions(Vec<(&'static str, String)>);
 
+/// The value of one of this process's environment variables. `None` if it is not set.
 pub(crate) fn variable(name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&ask(Elsewhere::Variable(name)).ok()?).into_owned())
 }
@@ -181,6 +182,7 @@ impl JavaOptions {
         let read = || {
             let kind = StoreKind::parse(self.get("javax.net.ssl.trustStoreType").unwrap_or("JKS"));
             let kind = kind.ok_or("only PKCS12 and JKS are supported")?;
+            // `ask` reads the file, up to a size limit.
             let bytes = ask(Elsewhere::File(Path::new(path)))?;
             tls::store::roots(&bytes, kind, self.get("javax.net.ssl.trustStorePassword"))
                 .map_err(|error| error.to_string())
@@ -191,9 +193,11 @@ impl JavaOptions {
     /// A warning for each option that has no effect. A value is never shown, because it may be a password.
     fn warnings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
         let mut warnings = Vec::new();
+        // `source` is the variable that has the option, such as `KAFKA_OPTS`.
         for (source, name, _) in self.properties().filter(|(_, name, _)| !ACCEPTED.contains(name)) {
             let remedy = match AS_VARIABLES.iter().find(|(property, _)| *property == name) {
-                // The variable has the property's value, so the property works.
+                // `apply` has set the library's variable `own` to the property's value, unless the environment had AWS
+                // variables that take precedence. If the two are equal, the property works.
                 Some((_, own)) if variable(own).as_deref() == self.get(name) => continue,
                 Some((_, own)) => format!("the AWS_* variables take precedence; set {own} instead"),
                 None => match IGNORED.iter().find(|(start, _)| name.starts_with(start)) {

@@ -18,7 +18,7 @@ impl Keys {
         let (sender, pressed) = mpsc::channel(16);
         let earlier = pass_keys();
         if earlier.is_some() {
-            // A read cannot be cancelled, so this thread ends with the process. Without it, Ctrl-C still works.
+            // A read cannot be cancelled, so this thread ends with the process. If it cannot start, Ctrl-C still works.
             let _ = runtime::spawn_thread("keys", move || {
                 let mut key = [0];
                 while io::stdin().read_exact(&mut key).is_ok() && sender.blocking_send(key[0]).is_ok() {}
@@ -39,7 +39,7 @@ impl Keys {
 /// Makes the terminal pass on each key without echo, and returns the mode before. `None`, with nothing changed, without
 /// a terminal or in a background job.
 fn pass_keys() -> Option<Termios> {
-    // Changing the mode would stop a background job.
+    // A process outside the terminal's foreground group is stopped with SIGTTOU if it changes the mode.
     if termios::tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != rustix::process::getpgrp()) {
         return None;
     }

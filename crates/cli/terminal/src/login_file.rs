@@ -18,19 +18,21 @@ use crate::java_options::{JavaOptions, variable};
 /// The property that names the file.
 const PROPERTY: &str = "java.security.auth.login.config";
 
-/// What the file adds to a node's settings.
-/// That is a `sasl.jaas.config` for each SASL listener and mechanism that has none.
+/// What the file adds to a node's settings: a `sasl.jaas.config` for each SASL listener and mechanism that has none.
+/// A key stays unset if no file is named, or if the file has no login for that listener and mechanism.
 pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     let mut missing = Vec::new();
     let listeners = settings.listeners();
     // Each pair of a listener's name and a SASL mechanism that needs a login.
     let mut used = Vec::new();
     for listener in listeners.all.iter().filter(|listener| listener.security_protocol.has_sasl()) {
+        // The listener's own key takes precedence over the plain one. `None` means that no mechanism's prefix applies.
         let enabled = settings.listener_value(&listener.name, None, "sasl.enabled.mechanisms");
         used.extend(enabled.items().iter().filter_map(|name| Some((&listener.name, Mechanism::parse(name)?))));
     }
 
-    // A broker connects to the controllers' listener without having it.
+    // A broker connects to the controllers through the first name in `controller.listener.names`. So it needs a login
+    // for that listener, although it is not among the broker's own `listeners`.
     let of_controllers = listeners.controller_names.first();
     let of_controllers =
         of_controllers.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl()));
@@ -74,8 +76,8 @@ fn check_realm() -> Result<(), Failure> {
     }
 }
 
-/// Adds the login of a client whose settings have none. It runs again if the command line adds settings to those of a
-/// file.
+/// Adds the login of a client whose settings have none. Callers repeat this after they have added the command line's
+/// settings to those of a properties file.
 pub fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
     add_from_file(pairs)?;
     // Strimzi's OAuth classes also take options from the environment.

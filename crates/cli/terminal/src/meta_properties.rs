@@ -15,13 +15,15 @@ pub const NAME: &str = "meta.properties";
 pub struct MetaProperties(Vec<(String, String)>);
 
 impl MetaProperties {
-    /// The file of a directory; `None` where the directory is not formatted.
+    /// Reads the file of a log directory, sorted by key for `text`. `None` if it is missing: the directory is not
+    /// formatted.
     pub fn read(directory: &Path) -> Result<Option<MetaProperties>, Failure> {
         let path = directory.join(NAME);
         if !Disk::os().exists(&path) {
             return Ok(None);
         }
         let bytes = crate::pairs::read(&path)?;
+        // `effective` keeps the last value of a duplicate key. Its warnings about those are dropped.
         let (mut pairs, _) = Properties::parse(&path.display().to_string(), &bytes)?.effective();
         pairs.sort();
         Ok(Some(MetaProperties(pairs)))

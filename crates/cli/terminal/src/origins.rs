@@ -21,19 +21,22 @@ const PROOFS: [&[&str]; 3] = [
 ];
 
 impl Origins {
-    /// The arguments are the sources of settings in rising precedence.
+    /// Collects the origins that may get the login. The arguments are the sources of settings in rising precedence: the
+    /// profile, environment variables, a properties file, and the command line.
     pub(crate) fn of(profile: &Pairs, variables: &Pairs, file: &Pairs, flags: &Pairs) -> Origins {
         // `true` marks a source that is saved in a file.
         let sources = [(profile, true), (variables, false), (file, true), (flags, false)];
 
-        // A saved secret belongs to its own file's URLs. One from a variable or a flag is meant for this command.
-        // The owners are the saved sources whose secrets are in effect. An origin must be listed by all of them.
+        // For each group of `PROOFS`, the secret in effect is that of the last source with one of its keys. If that
+        // source is saved, it is an *owner*: its secret may go only to origins that it lists itself. A secret from a
+        // variable or a flag is meant for this command, so it may go to those of the profile and of the file.
         let mut owners = Vec::new();
         for keys in PROOFS {
             let last = sources.iter().rfind(|(pairs, _)| keys.iter().any(|key| value(pairs, key).is_some()));
             owners.extend(last.filter(|(_, is_saved)| *is_saved).map(|(pairs, _)| *pairs));
         }
-        // The Schema Registry gets the Kafka login only on request, with `SASL_INHERIT`.
+        // The Schema Registry (`URL_KEY`) gets the Kafka login only with `basic.auth.credentials.source=SASL_INHERIT`.
+        // Connect workers (`connect.url`) and the service that writes tables (`tables.url`) need no such setting.
         let credentials_source = sources.iter().rev().find_map(|(pairs, _)| value(pairs, CREDENTIALS_SOURCE_KEY));
         let registry_key = credentials_source.filter(|source| *source == SASL_INHERIT).map(|_| URL_KEY);
 

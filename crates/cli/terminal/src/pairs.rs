@@ -27,6 +27,7 @@ pub fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
 /// The settings in a properties file, as they are written there.
 pub fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
     let (pairs, mut warnings) = with_warnings(file)?;
+    // This warns of each value that seems to end with a comment, which a properties file takes as part of the value.
     warnings.extend(config::comments_behind_values(&pairs));
     for warning in warnings.iter() {
         screen::warn(&warning.to_string());
@@ -67,8 +68,9 @@ pub fn look_up(pairs: &mut [(String, String)]) -> Result<Vec<Warning>, Failure> 
     resolve_variables(pairs, &ask).map_err(Failure::all)
 }
 
-/// Reads an environment variable, a file's content, or the path that a link resolves to. The error is a clause for the
-/// caller's message.
+/// Does the I/O of the config providers, which have none of their own. It reads an environment variable, a file's
+/// content, or the path that a link resolves to. A provider needs that path to check that a link does not lead outside
+/// its allowed paths. The error is a clause for the caller's message.
 pub fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
     match what {
         Elsewhere::Variable(name) => {

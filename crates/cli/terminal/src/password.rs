@@ -26,7 +26,7 @@ impl Password {
         Ok(Secret::from(self.read_text()?.as_str()))
     }
 
-    /// The same, for a command that also derives keys from the password.
+    /// Like `read`, but returns plain text, for a command that sets the password as a SCRAM credential.
     #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
     pub fn read_text(&self) -> Result<String, Failure> {
         let text = match (&self.password_file, &self.password_env) {

@@ -1,4 +1,4 @@
-//! Where profiles are saved: one properties file each, which only its owner can read.
+//! Saves profiles, the CLI's named sets of client settings: one properties file each, which only its owner can read.
 //!
 //! ```text
 //! ~/.config/vltava/current-profile            the name of the current profile
@@ -35,7 +35,8 @@ pub fn name(text: &str) -> Result<String, String> {
 
 /// True for the settings whose values are never displayed. An unknown key may be a misspelt secret.
 pub fn is_secret(key: &str, value: &str) -> bool {
-    // These values are shown, unless a URL has user information, a query or a fragment, which can hold a credential.
+    // The URLs of the Schema Registry, Connect and the table service are shown, as is the registry's credentials
+    // source, unless the value has user information, a query or a fragment, which can hold a credential.
     if key == URL_KEY || is_service_key(key) || key == CREDENTIALS_SOURCE_KEY {
         return value.contains(['@', '?', '#']);
     }
@@ -147,7 +148,7 @@ fn write_private(path: &Path, content: &str) -> Result<(), Failure> {
         std::fs::rename(&temporary, path)
     };
     write().map_err(|error: io::Error| {
-        // The file may not have been created.
+        // The removal fails if the temporary file was never created, and only the first error matters.
         let _ = std::fs::remove_file(&temporary);
         Failure::new(format!("cannot write {}: {error}", path.display()))
     })

@@ -54,6 +54,8 @@ pub fn note(message: &str) {
 
 /// Prints a message after a label such as `error:`. It is truncated, and its invisible characters other than line feeds
 /// are escaped.
+/// Invisible characters are the control characters and those that make two names look the same, such as a byte-order
+/// mark.
 fn say(word: &str, message: &str) {
     let word = if colours(&io::stderr()) { format!("{RED}{word}{PLAIN}") } else { word.to_owned() };
     let shown = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
@@ -83,13 +85,16 @@ pub fn data(text: &str) -> Cow<'_, str> {
 }
 
 /// Escapes control characters other than line feeds and tabs.
+/// These include Unicode's line separators and its controls for bidirectional text.
 pub fn inert(text: &str) -> Cow<'_, str> {
     escaped(text, |character| !matches!(character, '\n' | '\t') && is_unsafe(character))
 }
 
 /// JSON for standard output. On a terminal, the control characters that JSON allows in strings are escaped as well.
 pub fn json(text: String) -> String {
-    // The JSON encoder has escaped the control characters below the space already.
+    // `is_unsafe` matches the characters that move the cursor, start a line or reorder text, all of which fit one
+    // `\uXXXX`. Those below the space are left alone: the encoder has escaped them in strings, and the others are
+    // layout.
     let is_selected = |character: char| character > '~' && is_unsafe(character);
     if !is_displayed() || !text.contains(is_selected) {
         return text;

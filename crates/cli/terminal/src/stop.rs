@@ -49,12 +49,14 @@ impl Stop {
     /// the end of the grace period.
     pub async fn finish<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
+        // In both waits, `biased` lets finished work win over a signal or the deadline.
         tokio::select! {
             biased;
             done = &mut work => return Some(done),
             () = self.asked() => {}
         }
-        // The grace period counts from the first signal, so several calls share it.
+        // `asked` has recorded the time of the first signal. The grace period counts from then, so several calls share
+        // it.
         let deadline = self.asked.unwrap_or_else(Instant::now) + GRACE;
         tokio::select! {
             biased;

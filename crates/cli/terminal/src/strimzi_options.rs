@@ -8,7 +8,8 @@ use security::strimzi;
 
 use crate::java_options::{self, JavaOptions};
 
-/// Writes the environment's options into the login module of each of Strimzi's classes. Returns whether one changed.
+/// Writes the environment's options into the login module of each of Strimzi's classes. Returns whether it has written
+/// a `sasl.jaas.config`, so that the caller knows to parse `pairs` again.
 pub(crate) fn add(pairs: &mut Vec<(String, String)>) -> bool {
     add_from(pairs, &java_options::variable)
 }
@@ -18,7 +19,8 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
     let settings: BTreeMap<&str, &str> = pairs.iter().map(|(key, value)| (key.as_str(), value.trim())).collect();
     let mut logins = BTreeMap::new();
     for (key, class) in &settings {
-        // The prefix of a handler's key, such as that of a listener, is also the prefix of its `sasl.jaas.config`.
+        // Strimzi's classes are two callback handlers: the server's token validator and the client's login. The prefix
+        // of a handler's key, such as that of a listener, is also the prefix of its `sasl.jaas.config`.
         let prefix = match *class {
             strimzi::VALIDATOR => key.strip_suffix("sasl.server.callback.handler.class"),
             strimzi::LOGIN => key.strip_suffix("sasl.login.callback.handler.class"),
@@ -28,6 +30,7 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
         let mut modules = match settings.get(key.as_str()) {
             // The code that uses the login module reports an invalid one.
             Some(text) => LoginModule::parse(text).unwrap_or_default(),
+            // The options can come from the environment alone, so they get an empty module to go into.
             None => vec![LoginModule { class: OAUTH_LOGIN_MODULE.to_owned(), options: BTreeMap::new() }],
         };
         let options = options(variable);
@@ -50,6 +53,8 @@ fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String
     let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
     let mut options: BTreeMap<_, _> =
         strimzi::option_names().filter_map(|name| Some((name.to_owned(), of(name)?))).collect();
+    // The system properties are the `-Dname=value` options in `KAFKA_OPTS` and similar variables. Each comes with the
+    // name of its variable, which is not needed here.
     let java = JavaOptions::read(variable);
     let own = java.properties().filter(|(_, name, _)| name.starts_with("oauth."));
     options.extend(own.map(|(_, name, value)| (name.to_owned(), value.to_owned())));

@@ -35,8 +35,9 @@ fn say(message: &str, has_cause: bool) {
     }
 }
 
-/// Awaits `work`, and reports `what` if that takes long.
+/// Awaits `work`. If that takes longer than `SILENCE`, this warns with `what`, and keeps waiting.
 pub async fn explained<T>(what: &str, work: impl Future<Output = T>) -> T {
+    // The timeout only borrows the pinned future, so its expiry does not cancel the work.
     let mut work = std::pin::pin!(work);
     match tokio::time::timeout(SILENCE, &mut work).await {
         Ok(done) => done,

@@ -77,7 +77,9 @@ pub(crate) async fn client_for(url: &str) -> Result<Client, Error> {
         keys.client_config(Choice::all(), http_client::system_roots)
     };
 
+    // `system_roots` reads the system's trust store from disk, so it runs on a blocking thread.
     let tls = if url.starts_with("http://") { None } else { Some(blocking(tls_config).await?) };
+    // The keys are fixed, so the error is taken to mean that this trust store is empty.
     let tls = tls.transpose().map_err(|_| Error::permanent("the system trusts no CA: install ca-certificates"))?;
     let builder = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
     builder.build().map_err(|error| Error::permanent(error.to_string()))

@@ -128,6 +128,7 @@ pub struct MskLogin {
     own_keys: Option<Credentials>,
     profile: Option<String>,
     role: Option<Role>,
+    /// The environment variables in which credentials and the region are looked up.
     environment: Environment,
     clock: Clock,
     cache: Cache,
@@ -151,6 +152,7 @@ impl MskLogin {
             return Err("awsMskRegionProvider names a Java class: remove it, and set AWS_REGION".to_owned());
         }
 
+        // With a role, the client exchanges its credentials for the role's at STS, AWS's Security Token Service.
         let role = get("awsRoleArn").map(|arn| Role {
             arn,
             session_name: get("awsRoleSessionName").unwrap_or_else(|| "aws-msk-iam-auth".to_owned()),
@@ -165,7 +167,8 @@ impl MskLogin {
         }
 
         let profile = get("awsProfileName");
-        // This option turns off the default sources of credentials, so another option must name the identity.
+        // In AWS's library, `false` turns off the default sources of credentials, such as the environment. Here the
+        // option only requires that a role or a profile names the identity.
         if role.is_none() && profile.is_none() && get("awsAddDefaultProviders").is_some_and(|value| value != "true") {
             return Err("awsAddDefaultProviders=false needs awsRoleArn or awsProfileName".to_owned());
         }

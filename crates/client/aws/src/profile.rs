@@ -22,6 +22,7 @@ impl Profile {
         for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
             let default = || environment.get("HOME").map(|home| format!("{home}/.aws/{file}"));
             if let Some(path) = environment.get(variable).map(str::to_owned).or_else(default) {
+                // A file that does not exist counts as empty.
                 profile.add(&read_file(&path).await?.unwrap_or_default());
             }
         }
@@ -33,7 +34,8 @@ impl Profile {
         let mut is_selected = false;
         // U+FEFF is a byte order mark.
         for line in text.trim_start_matches('\u{feff}').lines() {
-            // A comment after a value starts with a space and `#` or `;`.
+            // A comment after a value starts with a space and `#` or `;`. In a line that starts with `#` or `;`, that
+            // character becomes part of the key, so no lookup finds it.
             let line = [" #", " ;"].iter().fold(line, |line, comment| line.split(comment).next().unwrap_or(line));
             if let Some((section, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 // The config file writes `[profile name]`, and the credentials file `[name]`.

@@ -27,13 +27,14 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Makes the next login renew the credentials.
+    /// Makes the next login renew the credentials, because MSK has reported that they have expired or are about to.
     pub(crate) fn mark_stale(&self) {
         self.is_stale.store(true, Ordering::Relaxed);
     }
 
-    /// Awaits `fetch` only if the credentials are due for renewal.
-    /// While the old credentials are valid, a failed or slow renewal returns them instead of an error.
+    /// Returns the credentials for a login, which is a connection's SASL authentication. It awaits `fetch` only if they
+    /// are missing, due for renewal or marked as stale.
+    /// While the old credentials are valid, a failed or slow fetch returns them instead of an error.
     pub(crate) async fn get(
         &self,
         clock: &Clock,

@@ -18,7 +18,8 @@ const METADATA_HOST: &str = "http://169.254.169.254";
 const METADATA_SERVICE: &str = "the EC2 instance metadata service";
 const REMEDY: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the instance, task or pod a role";
 
-/// `profile` is `awsProfileName`, which comes before all other sources.
+/// Gets credentials from the first configured source. `profile` is the login option `awsProfileName`. If it is set,
+/// that profile is the only source.
 pub(crate) async fn credentials(profile: Option<&str>, environment: &Environment) -> Result<Credentials, Error> {
     let get = |name| environment.get(name);
     if let Some(name) = profile {

@@ -22,7 +22,8 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    /// AssumeRole, signed with `credentials`.
+    /// Calls AssumeRole, and returns the role's temporary credentials. The request is signed with `credentials` at the
+    /// time `now_ms`, by AWS Signature Version 4. `environment` has the variables that can override the endpoint.
     pub(crate) async fn assume(
         &self,
         credentials: &Credentials,
@@ -36,6 +37,7 @@ impl Role {
         let signer = Signer::new(credentials, "sts", self.region.as_deref().unwrap_or("us-east-1"), now_ms);
         // The signature requires the headers in the order of their names.
         let mut headers = vec![("content-type", FORM), ("host", url.authority()), ("x-amz-date", &signer.date)];
+        // Only temporary credentials have a session token, and it is signed too.
         headers.extend(credentials.token.as_deref().map(|token| ("x-amz-security-token", token)));
         let no_query = "";
         let authorization = format!(
@@ -91,6 +93,7 @@ impl Role {
     async fn call(&self, request: RequestBuilder, secret: Option<&str>) -> Result<Credentials, Error> {
         let (status, body) = send("AWS STS", request).await?;
         if status.is_success() {
+            // The second argument is the name of the element that has the session token.
             return Credentials::temporary(|name| element(&body, name), "SessionToken")
                 .ok_or_else(|| Error::retriable("the response of AWS STS has no credentials"));
         }

@@ -60,6 +60,7 @@ impl Store {
 
     /// The settings of the bucket and of the client that cost money without need, as far as a client can see them.
     pub async fn cost_warnings(&self) -> Vec<&'static str> {
+        // The other backend is the simulated store.
         let Backend::Real(client) = &self.backend else { return Vec::new() };
         let mut version = None;
         // Google gives every object a generation, with or without versioning.
@@ -93,6 +94,7 @@ impl Store {
             late => results.push(late),
         }
 
+        // Only the successes count. A concurrent writer that has lost may fail with any error.
         let winners = results.iter().flatten().count();
         ensure(winners <= 1, "the store ignores If-None-Match, so two clusters could both claim one prefix")
     }
@@ -120,10 +122,11 @@ impl Store {
     }
 }
 
-/// `version` is the id that a new object has got. `kept` is `None` if the bucket's settings are unknown.
-/// Otherwise it says whether the bucket keeps old versions, or keeps deleted objects (soft delete).
+/// `version` is the version id that a test object has got, if any. `kept` says whether the bucket keeps old versions,
+/// or keeps deleted objects (soft delete). It is `None` if these settings could not be read, or the provider has none.
+/// The warnings mention diskless topics, whose records are written directly to the object store.
 pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>, kept: Option<Kept>) -> Vec<&'static str> {
-    // An option may be written with or without the prefix `aws_`.
+    // The key `vltava.store.option.a.b` is the option `a_b` here. Its name may have the prefix `aws_`.
     let option = |name: &str| {
         config.options.iter().find(|(key, _)| key.trim_start_matches("aws_") == name).map(|(_, value)| value.as_str())
     };

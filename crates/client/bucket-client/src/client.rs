@@ -109,6 +109,7 @@ impl Client {
         let provider = self.provider();
         let settings = provider.settings.clone()?;
         let request = async move { Ok(settings.read(&provider.config, &provider.options).await.ok()) };
+        // The request is about the bucket, so an error has no object to name.
         let no_object = "";
         self.start(Operation::Get, no_object, request.boxed()).await.ok()?
     }
@@ -185,7 +186,7 @@ impl Client {
         self.start(Operation::Put, name, request.boxed()).await
     }
 
-    /// Writes an empty object, and returns its version id.
+    /// Writes an empty object, and returns its version id, which it has only if the bucket keeps versions.
     pub(crate) async fn put_for_version(&self, name: &str) -> Result<Option<String>> {
         let (objects, path) = self.locate(name)?;
         let request = async move { Ok(objects.put(&path, Bytes::new().into()).await?.version) };
@@ -238,11 +239,13 @@ impl Client {
         self.start(Operation::Get, name, request.boxed()).await
     }
 
-    /// Lists the objects at any depth below the directory `prefix`, sorted by name.
+    /// Lists the objects at any depth below the directory `prefix`, sorted by name. `prefix` is empty or ends with a
+    /// slash. Objects with invalid names are left out. Fails once it has found `MAX_LISTED_OBJECTS` and more may
+    /// follow.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>> {
         let directory = self.directory(prefix)?;
         let mut entries = {
-            // A directory is listed on blocking threads only if the stream is created inside a runtime.
+            // The library's file store lists on blocking threads only if the stream is created inside a runtime.
             let _runtime = self.threads.enter();
             self.provider().objects.list(Some(&directory))
         };

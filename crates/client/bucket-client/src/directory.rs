@@ -26,6 +26,7 @@ pub(crate) async fn fsync_parent(path: &Path) -> object_store::Result<()> {
     // The library's paths are relative to the file system's root.
     let mut parent = PathBuf::from(format!("/{path}"));
     parent.pop();
+    // A directory that does not exist has no deletion to make durable.
     blocking(io::ErrorKind::NotFound, move || Disk::os().sync_dir(&parent)).await
 }
 

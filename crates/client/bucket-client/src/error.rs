@@ -97,7 +97,7 @@ pub(crate) fn without_secrets(config: &StoreConfig, text: String) -> String {
     config.secrets().fold(text, |text, secret| text.replace(secret, config::secrets::MASK))
 }
 
-/// Classifies an error of the library, which exposes a response's status and body only as text.
+/// Classifies an error of the `object_store` library, which exposes a response's status and body only as text.
 /// `what` describes the failed request and starts the error's text.
 pub(crate) fn explain(
     config: &StoreConfig,
@@ -116,6 +116,7 @@ pub(crate) fn explain(
     // that it counts as a missing object below.
     let status = after("status code: ").or_else(|| after("(code: ").filter(|rest| !rest.starts_with("404")));
     let status: Option<u16> = status.and_then(|rest| rest.get(..3)?.parse().ok());
+    // The XML body of an error response has the store's error code, such as `NoSuchKey`, in this element.
     let code = after("<Code>").unwrap_or_default().chars().take_while(char::is_ascii_alphanumeric);
     let code: String = code.take(MAX_CODE_BYTES).collect();
 
@@ -140,13 +141,14 @@ pub(crate) fn explain(
             "the cloud provided no credentials; give this machine a role, or set vltava.store.access.key.id and \
              vltava.store.secret.access.key",
         ),
-        // The range starts beyond the end of the object. A server reports HTTP 416, and the library has this text for
-        // it.
+        // The requested range starts beyond the end of the object, which is therefore shorter than expected. A server
+        // reports that with HTTP 416, and the library's own range check with this text.
         _ if status == Some(416) || cause.contains("but object was only") => (ErrorKind::Corrupt, RESTORE_OBJECT),
         // The library reports every 409 as `AlreadyExists`. Without a known code, a 409 only shows a conflict with a
         // concurrent request, so `by_status` makes it retriable.
         (_, object_store::Error::AlreadyExists { .. }) if status != Some(409) => (ErrorKind::AlreadyExists, ""),
-        // A 404 without a code may come from a proxy, so it does not prove that an object is missing.
+        // A 404 without a code may come from a proxy, so it does not prove that an object is missing. Only an error
+        // without a status counts here, such as that of a store in a local directory or of a part of Azure's batch.
         (_, object_store::Error::NotFound { .. })
             if matches!(operation, Operation::Get | Operation::Delete) && status.is_none() =>
         {

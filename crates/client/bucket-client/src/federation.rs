@@ -27,11 +27,12 @@ const DEFAULT_TOKEN_URL: &str = "https://sts.googleapis.com/v1/token";
 const DEFAULT_FILE: &str = ".config/gcloud/application_default_credentials.json";
 const MAX_FILE_BYTES: usize = 1 << 20;
 const DEFAULT_LIFETIME_SECONDS: u64 = 3_600;
-/// A token is renewed this long before it expires, as the library's are.
+/// A token is renewed this long before it expires, as those of the `object_store` library are.
 const MARGIN: Duration = Duration::from_secs(300);
 
 /// The credential file that the library would use, if it is of this type.
-/// The library is `object_store`. `uses_environment` allows the default file in the home directory.
+/// The library is `object_store`. `uses_environment` allows the default file in the home directory. A file that
+/// cannot be read or parsed gives `None`, which leaves the credentials to the library.
 pub(crate) fn find(builder: &GoogleCloudStorageBuilder, uses_environment: bool) -> Option<Value> {
     let value = |key| builder.get_config_value(&key);
     // A configured bearer token takes precedence over any file.
@@ -177,7 +178,8 @@ impl CredentialProvider for Federation {
             // The cap keeps an absurd lifetime from overflowing the `Instant`.
             let lifetime = Duration::from_secs(seconds.min(u32::MAX.into()));
             let credential = Arc::new(GcpCredential { bearer });
-            // A short-lived token is used for half of its lifetime, because the margin could leave no time at all.
+            // The lifetime counts from before the request, which errs toward an early renewal. A token that lives less
+            // than twice the margin is used for half of its lifetime, because the margin could leave no time at all.
             *token = Some((began + lifetime.saturating_sub(MARGIN).max(lifetime / 2), credential.clone()));
             Ok(credential)
         })

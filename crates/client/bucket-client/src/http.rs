@@ -1,4 +1,4 @@
-//! Requests that the library does not make itself, sent with its HTTP client and the store's options.
+//! Requests that `object_store` does not make itself, sent with its HTTP client and the store's options.
 
 use std::collections::HashMap;
 

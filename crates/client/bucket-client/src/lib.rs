@@ -160,7 +160,8 @@ impl Store {
         self.write(name, content, options).await
     }
 
-    /// Writes the concatenation of `content` with one request, and records the outcome in the monitor.
+    /// Writes the concatenation of `content` with one request, and records the outcome in the monitor. `options` has
+    /// the tags, and the mode: `Create` fails if the object exists, and the default replaces it.
     async fn write(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
         self.check_writable(name)?;
         let bytes = content.iter().map(Bytes::len).sum();
@@ -169,7 +170,7 @@ impl Store {
             // The simulated store ignores tags. It only needs to know whether the write is conditional.
             Backend::Simulated(client) => client.put(name, content, options.mode == PutMode::Create).await,
         };
-        // `record` counts the request and its payload bytes, and passes the result through.
+        // `record` counts the request and the bytes of a successful one, and passes the result through.
         self.monitor.record(Operation::Put, bytes, result)
     }
 

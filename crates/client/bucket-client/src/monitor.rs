@@ -59,6 +59,7 @@ impl Stats {
 #[derive(Default)]
 pub(crate) struct Monitor {
     state: Mutex<State>,
+    /// Set by `forbid_changes`. The client and its clones then fail every write and deletion without a request.
     pub(crate) is_read_only: AtomicBool,
 }
 
@@ -82,6 +83,8 @@ impl Monitor {
         result
     }
 
+    /// Counts a request, and records or clears the failure of its operation. A success clears only that operation's
+    /// failure, so a store that allows reads and denies writes still counts as failing.
     fn update(&self, operation: Operation, bytes: usize, error: Option<&StoreError>) {
         use ErrorKind::{Denied, Misconfigured, Unavailable};
         let mut state = self.state.lock();

@@ -30,6 +30,7 @@ pub(crate) struct Provider {
     pub(crate) settings: Option<Settings>,
 }
 
+/// The library's client, and the value for `Provider::settings`.
 type Built = (Arc<dyn ObjectStore>, Option<Settings>);
 
 /// Builds the client for the configured provider, without sending a request.
@@ -84,6 +85,7 @@ fn s3(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result
     Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
 }
 
+/// Builds the client for Azure, and says where the account's settings for deleted objects can be read.
 fn azure(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result<Built> {
     let failed = |error: object_store::Error| invalid(config, error);
     let keys = [
@@ -110,8 +112,11 @@ fn azure(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Res
     Ok((Arc::new(builder.with_credentials(credentials).build().map_err(failed)?), settings))
 }
 
+/// Builds the client for Google Cloud Storage. The returned `Settings` have the URL and the credentials with which to
+/// read whether the bucket keeps deleted objects.
 fn google(config: &StoreConfig, client: &ClientOptions, retry: RetryConfig) -> Result<Built> {
     let failed = |error: object_store::Error| invalid(config, error);
+    // The library's name of each option, with its configured value.
     let keys = [
         ("base_url", &config.endpoint),
         ("service_account_key", &config.secret_access_key),
@@ -124,7 +129,8 @@ fn google(config: &StoreConfig, client: &ClientOptions, retry: RetryConfig) -> R
     // The bucket of the store's URL overrides one from the environment or the options.
     builder = builder.with_bucket_name(&config.bucket);
 
-    // `find` returns the credential file if it is for workload identity federation, which this crate implements itself.
+    // `find` returns the credential file if it is for workload identity federation, which exchanges another provider's
+    // token for Google's. This crate implements that itself, in `Federation`, with its own HTTP client.
     let credentials: GcpCredentialProvider = match federation::find(&builder, config.uses_environment) {
         Some(file) => {
             // The library would fail to parse the file as a service account's key, so the builder is configured again
@@ -139,9 +145,11 @@ fn google(config: &StoreConfig, client: &ClientOptions, retry: RetryConfig) -> R
             let client = http::connect(config, client).map_err(failed)?;
             Arc::new(Federation::new(file, client).map_err(|error| invalid(config, error))?)
         }
+        // A first client is built only to get the source of credentials that the library chooses.
         None => builder.clone().build().map_err(failed)?.credentials().clone(),
     };
 
+    // With `tolerant`, a failed or slow renewal falls back on the last token.
     let credentials = tolerant(&credentials);
     let url = builder.get_config_value(&GoogleConfigKey::BaseUrl).unwrap_or_else(|| GOOGLE_URL.to_owned());
     let settings = Settings::Google { url, credentials: credentials.clone() };

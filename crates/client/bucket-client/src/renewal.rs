@@ -1,5 +1,5 @@
-//! The library renews a token five minutes before it expires, and fails the request if the renewal fails. This uses
-//! the old token meanwhile.
+//! The library `object_store` renews a token five minutes before it expires, and fails the request if the renewal
+//! fails. This module uses the old token meanwhile.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use object_store::CredentialProvider;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A token that the library has returned is valid for longer than this.
+/// How long a token may be used after the library has last returned it. The library would have renewed a token with
+/// less than five minutes left, so the token is valid for longer than this.
 const GRACE: Duration = Duration::from_secs(240);
 /// How long a request waits for a renewal while the old token is valid.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -260,13 +260,17 @@ impl Client {
         .await
     }
 
+    /// Reads `range` of an object, or all of it for `None`. The faults `truncate` and `corrupt` affect only the
+    /// response.
     pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>, max_bytes: u64) -> Result<Bytes> {
         self.request(Operation::Get, |bucket| {
             let object = bucket.find(name)?;
             let range = range.unwrap_or(0..object.len() as u64);
+            // This fails if the object ends before the range does, or if the whole object is larger than `max_bytes`.
             check_size(name, object.len() as u64, range.end, max_bytes)?;
             let content = object.slice(range.start as usize..range.end as usize);
             bucket.stats.get_bytes += content.len() as u64;
+            // A real client detects a short body, so the caller gets an error and never a part of the content.
             if self.store.happens(bucket.faults.truncate) {
                 return unavailable("truncated response");
             }

@@ -1,4 +1,5 @@
 //! Reads whether a Google bucket or an Azure account keeps deleted objects. No request for an object shows that.
+//! Such objects still cost money, so the store's `cost_warnings` reports these settings.
 
 use object_store::ClientOptions;
 use object_store::azure::{AzureAuthorizer, AzureCredentialProvider};
@@ -26,6 +27,7 @@ impl Settings {
     /// Requests the settings from the provider. That needs a permission that nodes often lack.
     pub(crate) async fn read(&self, config: &StoreConfig, options: &ClientOptions) -> Result<Kept, Failure> {
         let client = http::connect(config, options)?;
+        // A request without a body is a GET.
         let no_body = None;
         match self {
             Settings::Google { url, credentials } => {
@@ -45,7 +47,7 @@ impl Settings {
                 // The response is XML with several `Enabled` elements, so only the text inside this policy is searched.
                 let rest = properties.split_once("<DeleteRetentionPolicy>").unwrap_or_default().1;
                 let policy = rest.split_once("</DeleteRetentionPolicy>").unwrap_or_default().0;
-                // Versioning is not read here. On Azure, the cost check detects it by the version id of a write.
+                // Versioning is not read here. On Azure, `cost_warnings` detects it by the version id of a write.
                 Ok(Kept { deleted_objects: policy.contains("<Enabled>true"), versions: false })
             }
         }

@@ -60,7 +60,7 @@ impl Upload {
     pub async fn finish(mut self) -> Result<()> {
         self.begin_call()?;
         let store = self.store.clone();
-        // If no part has been sent, one ordinary write is enough.
+        // If no part has been sent, as always in a simulated store, `put_parts` writes all content in one request.
         let (Backend::Real(client), true) = (&store.backend, self.multipart.is_some()) else {
             return store.put_parts(&self.name, take(&mut self.part)).await;
         };
@@ -76,7 +76,8 @@ impl Upload {
             }
             result
         };
-        // The monitor has counted the bytes with their parts already.
+        // `start` runs the request, and converts its error to one that names the object. `record` counts it in the
+        // store's statistics, and returns the result unchanged. It counts 0 bytes, because each part has been counted.
         store.monitor.record(Operation::Put, 0, client.start(Operation::Put, &self.name, request.boxed()).await)
     }
 

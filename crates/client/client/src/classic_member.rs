@@ -189,7 +189,8 @@ impl ClassicMember {
     /// Leaves the group, even if this is a static member. If this fails, the session timeout removes the member.
     pub async fn leave(&self, reason: &str) -> Result<(), MemberError> {
         let member = self.identity();
-        // The member has never joined or has already left, so the coordinator has nothing to remove.
+        // Without a member id, the member has never joined or has already left. A static member can still be removed
+        // by its instance id.
         if member.member_id.is_empty() && member.group_instance_id.is_none() {
             return Ok(());
         }
@@ -200,7 +201,8 @@ impl ClassicMember {
             request.member_id = member.member_id.into();
         } else {
             request.members.push(wire::leave_group_request::Member {
-                // The member id keeps a fenced member from removing its successor.
+                // If another process has joined with the same instance id, this member id no longer matches, which
+                // keeps the request from removing that process.
                 member_id: member.member_id.into(),
                 group_instance_id: member.group_instance_id.map(Into::into),
                 reason: Some(reason.into()),
@@ -208,8 +210,9 @@ impl ClassicMember {
             });
         }
 
-        // A delayed JoinGroup may block the usual connection.
+        // A delayed JoinGroup may block the connection that `send` uses, so this takes the one for ordinary requests.
         let response = self.link.send_on(Purpose::Data, &request, version, self.link.request_timeout()).await?;
+        // Only the top-level error is checked, and not the one that the response has for each listed member.
         let clears_member_id = true;
         self.check(response.error_code).map(|()| self.reset(clears_member_id))
     }

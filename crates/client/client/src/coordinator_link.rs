@@ -46,6 +46,7 @@ impl CoordinatorLink {
         // `AdminConfig` serves only to validate the settings.
         let config = AdminConfig::new(config);
         config.check()?;
+        // The link's metadata requests must not create missing topics.
         let creates_topics = false;
         let cluster =
             Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, creates_topics);
@@ -68,7 +69,7 @@ impl CoordinatorLink {
     }
 
     /// Like `send`, on the connection for `purpose`. The client has one connection to a node for each purpose, so that
-    /// a request that the broker delays does not block the others.
+    /// a heartbeat, for example, does not wait behind a JoinGroup that the broker delays.
     pub(crate) async fn send_on<R: Request>(
         &self,
         purpose: Purpose,
@@ -77,7 +78,9 @@ impl CoordinatorLink {
         timeout: Duration,
     ) -> Result<R::Response, CoordinatorError> {
         let connection = self.connection(purpose).await?;
+        // This fails if the client and the coordinator have no common version up to `at_most`.
         let version = connection.version::<R>(at_most)?;
+        // A request without a response may mean that the coordinator has moved. Error codes are left to the caller.
         Ok(connection.request_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
     }
 

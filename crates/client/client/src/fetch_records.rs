@@ -50,7 +50,8 @@ pub struct FetchedBatch {
 impl FetchedRecords {
     /// The complete batches in the response, including markers and aborted batches.
     pub fn batches(&self) -> Vec<FetchedBatch> {
-        // The response may end in an incomplete batch, at which the list stops.
+        // `stored` also accepts the record formats 0 and 1. The response may end in an incomplete batch, at which the
+        // list stops.
         let headers = Batches::stored(&self.batches).map_while(Result::ok).map(|view| *view.header());
         let batches = headers.map(|header| FetchedBatch {
             offsets: header.base_offset()..header.next_offset(),
@@ -134,7 +135,8 @@ impl Admin {
     ) -> Each<TopicPartition, FetchedRecords> {
         let offsets: BTreeMap<TopicPartition, Offset> = offsets.iter().cloned().collect_map();
         let partition_max_bytes = i32::try_from(max_partition_bytes).unwrap_or(i32::MAX);
-        // `keys` are the partitions of one leader.
+        // `keys` are the partitions of one leader, and the second argument is the request's version. `by_topic` groups
+        // their numbers by topic, and `key` makes a `TopicPartition` again.
         let build = |keys: &[TopicPartition], _: i16| {
             let metadata = self.cluster().metadata();
             // With the leader epoch, a broker that has stale metadata rejects the request (KIP-320).
@@ -153,6 +155,7 @@ impl Admin {
                 topic,
                 ..Topic::default()
             });
+            // `max_wait_ms` keeps its default of 0, so the broker responds at once.
             Ok(FetchRequest { isolation_level: isolation as i8, topics: topics.collect(), ..FetchRequest::default() })
         };
 
@@ -161,7 +164,7 @@ impl Admin {
         // The request names its topics, and later versions of Fetch accept only topic ids.
         let call = call.at_most(LAST_VERSION_WITH_NAMES);
         // `rounds` sends the request from `build` to each leader, and repeats it for the partitions that failed with a
-        // retriable error.
+        // retriable error. The function in `Route::Leader` maps a key to its partition, which here is the key itself.
         self.rounds(call, Route::Leader(TopicPartition::clone), offsets.keys().cloned(), build, |keys, response| {
             read(&offsets, keys, response, isolation)
         })

@@ -60,7 +60,8 @@ impl LongWait {
         REPORTER.get_or_init(|| reporter);
     }
 
-    /// Counts a failure, and returns whether it was logged. `operation` follows "cannot" in the log line.
+    /// Records a failure, and passes it to the reporter if that is due. Returns true if this call has logged the
+    /// warning, which happens once in a series. `operation` follows "cannot" in the log line.
     pub fn failed(&mut self, operation: &'static str, cause: &dyn Display) -> bool {
         let now = Instant::now();
         // After a long gap, a new series begins. One that was logged is kept, so that its recovery is logged too.

@@ -112,7 +112,8 @@ impl<T> Receiver<T> {
             // The future is created before the check, so that no change is missed.
             let notified = self.changed.notified();
             // The sender may store a last value just before it closes, so the value is checked after the channel.
-            // Only the error of this result is used: it shows that the sender is gone.
+            // tokio's `Receiver::has_changed` fails once the sender is gone, even if that value is unseen, so only its
+            // error is used. `Ref::has_changed` reports whether the value was unseen before this borrow.
             let is_open = self.value.has_changed();
             if self.value.borrow_and_update().has_changed() {
                 return Ok(());

@@ -50,8 +50,8 @@ pub struct Builder(reqwest::ClientBuilder);
 impl Builder {
     /// Without TLS settings the client trusts no server, and so works only with `http` URLs.
     pub fn new(tls: Option<Arc<ClientConfig>>) -> Builder {
-        // reqwest cannot close a pooled connection, so a revoked server could keep it open. A client whose server
-        // could be revoked therefore keeps no idle connections.
+        // Only a new handshake shows that a server's certificate has been revoked, and reqwest cannot close a pooled
+        // connection. So a client that has its own trust store keeps no idle connections if a revocation list applies.
         let may_reuse = tls.as_deref().is_none_or(tls::may_reuse_connections);
         let tls = tls.map(Arc::unwrap_or_clone).unwrap_or_else(|| {
             let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));

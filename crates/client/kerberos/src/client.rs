@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use crate::login::{keytab_name, store_name};
 use crate::{Login, MAX_TOKEN_BYTES, NO_SECURITY_LAYER, blocking, code};
 
-/// For each login. While one thread waits for a silent KDC, the others use the cached tickets.
+/// The limit on blocking threads for each login. While one waits for a silent KDC, the others use the cached tickets.
 const MAX_THREADS: usize = 4;
 const EMPTY_KEYTAB: &str = "MEMORY:empty";
 
@@ -105,7 +105,8 @@ pub(crate) fn token_for_own_principal(principal: &str, keytab: Option<&str>) -> 
         Ok((_, token)) => Ok(token),
         Err(error) => {
             let mut explained = explain(&login, &error, principal);
-            // Active Directory issues tickets for a service principal name, but not to it.
+            // Active Directory issues tickets for a service principal name, but not to it. So this error does not prove
+            // that the configuration is wrong.
             explained.is_retriable |= error.code == Some(code::CLIENT_UNKNOWN);
             Err(explained)
         }
@@ -187,7 +188,8 @@ enum State {
 }
 
 impl ClientExchange {
-    /// Returns the next token, or `None` when the exchange is complete.
+    /// Takes the broker's token. Returns the next token to send, or `None` when the exchange is complete. It must not
+    /// be called after an error, which leaves the final state, `Acceptance`.
     pub async fn respond(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         if token.len() > MAX_TOKEN_BYTES {
             return Err(ClientError::permanent(format!("the broker's token is larger than {MAX_TOKEN_BYTES} bytes")));
@@ -198,13 +200,17 @@ impl ClientExchange {
             State::Proof(mut context, service) => {
                 let token = token.to_vec();
                 let work = move || context.verify_service(&service, &token).map(|()| context);
+                // `blocking` runs the library's call on a blocking thread. It returns `None` if the runtime is shutting
+                // down or the call has panicked.
                 let context = blocking(&self.threads, work).await.ok_or_else(ClientError::stopping)?;
                 self.state = State::Offer(context.map_err(invalid)?);
                 // The empty token makes the server send its offer.
                 Ok(Some(Vec::new()))
             }
-            // `unwrap` is GSSAPI's check and decoding of a message. The offer is a bit mask of layers, and three bytes
-            // for the maximum message size (RFC 4752).
+            // A security layer would sign or encrypt the later traffic, which this client leaves to TLS. The offer is a
+            // bit mask of layers, and three bytes for the maximum message size (RFC 4752). `NO_SECURITY_LAYER` is the
+            // client's choice in the same form. `wrap` is GSSAPI's call to protect a message, and `unwrap` verifies and
+            // decodes one.
             State::Offer(mut context) => match context.unwrap(token).map_err(invalid)?[..] {
                 [layers, _, _, _] if layers & NO_SECURITY_LAYER[0] != 0 => {
                     context.wrap(&NO_SECURITY_LAYER).map(Some).map_err(invalid)

@@ -22,7 +22,7 @@ pub enum Login {
 }
 
 impl Login {
-    /// The error names the option to correct.
+    /// Reads the options of a `Krb5LoginModule`. An error names the option to correct.
     pub fn of(module: &LoginModule) -> Result<Login, String> {
         if module.class != KERBEROS_LOGIN_MODULE {
             return Err(format!("the login module for GSSAPI must be {KERBEROS_LOGIN_MODULE}, not {}", module.class));
@@ -31,7 +31,8 @@ impl Login {
         let is_on = |name: &str| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let file = |name: &str| option_file(name, option(name)?).map(str::to_owned);
         match (option("principal").map(str::to_owned), is_on("useKeyTab"), is_on("useTicketCache")) {
-            // With both, Java tries the cache first. The principal is the same, and only the keytab can renew.
+            // With both, Java tries the cache first. Here the keytab wins: the principal is the same, and with its key
+            // the client can obtain new tickets itself.
             (Some(principal), true, _) => Ok(Login::Keytab { principal, path: file("keyTab") }),
             (principal, _, true) => Ok(Login::TicketCache { principal, path: file("ticketCache") }),
             (None, true, false) => Err("useKeyTab=true needs the option principal".to_owned()),
@@ -61,12 +62,12 @@ pub fn option_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
     (["keyTab", "ticketCache"].contains(&name) && !path.is_empty()).then_some(path)
 }
 
-/// The library's name for a file. Without the prefix, a colon in the path would select another kind of store.
+/// The GSSAPI library's name for a file. Without the prefix, a colon in the path would select another kind of store.
 pub(crate) fn store_name(path: &str) -> String {
     format!("FILE:{path}")
 }
 
-/// The library's name for the keytab at `path`, or for the system's keytab.
+/// The GSSAPI library's name for the keytab at `path`, or for the system's keytab.
 pub(crate) fn keytab_name(path: Option<&str>) -> Result<String, runtime::gss::GssError> {
     path.map_or_else(runtime::gss::default_keytab, |path| Ok(store_name(path)))
 }

@@ -27,6 +27,7 @@ enum Rule {
 struct PatternRule {
     components: usize,
     format: String,
+    /// The pattern that the filled format must match for the rule to apply.
     filter: Option<Regex>,
     substitution: Option<(Regex, String)>,
     replaces_all: bool,
@@ -48,13 +49,14 @@ impl NameRules {
         rules.iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>().map(NameRules)
     }
 
-    /// The user name of a principal. The error says why it has none.
+    /// Maps a Kerberos principal to a user name with the first rule that applies. The error says why it has none.
     pub fn user_name(&self, principal: &str, default_realm: &str) -> Result<String, String> {
         let malformed = || format!("the principal {principal:?} is not of the form name@REALM or name/host@REALM");
         let (name, realm) = principal.split_once('@').ok_or_else(malformed)?;
         // The realm comes first, so that an index equals the number after `$` in a format.
         let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
-        // Java and the library escape these characters differently, and Java's `.` does not match line separators.
+        // A rule could treat these characters differently than in Kafka, so they are rejected: Java and the GSSAPI
+        // library escape them differently, and `.` in Java's patterns does not match line separators.
         let is_special =
             |character: char| character.is_control() || matches!(character, '\\' | '\u{2028}' | '\u{2029}');
         // A principal has its realm and at most two components.

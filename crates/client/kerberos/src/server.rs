@@ -1,4 +1,4 @@
-//! The server's side of the exchange. It needs no KDC.
+//! The server's side of the SASL GSSAPI exchange. It needs no KDC. "The library" is the system's MIT Kerberos library.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ impl Rejection {
         Rejection { cause, details: details.into(), is_retriable: false }
     }
 
-    /// Translates an error of the library into a cause that the client may see.
+    /// Translates an error of the library into a cause that the client may see. The codes are those of RFC 4120,
+    /// section 7.5.9. The library's own message goes only to the log.
     fn of(error: GssError) -> Rejection {
         let cause = match error.code {
             Some(code::CLOCK_SKEW) => {
@@ -142,6 +143,7 @@ impl Acceptor {
         // A lossy conversion would give two principals the same name.
         let principal = String::from_utf8(principal).map_err(|_| unmapped("the principal is not UTF-8".to_owned()))?;
         let user = self.rules.user_name(&principal, &self.default_realm).map_err(unmapped)?;
+        // The server's only offer (RFC 4752) is to use no security layer, so GSSAPI does not protect later messages.
         let offer = context.wrap(&NO_SECURITY_LAYER).map_err(Rejection::of)?;
         // `response` is the server's proof, which exists only with mutual authentication. It goes first, and the offer
         // then waits for the client's next token.

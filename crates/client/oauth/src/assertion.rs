@@ -89,7 +89,8 @@ impl fmt::Debug for Assertion {
 }
 
 impl Assertion {
-    /// A new assertion. It reads files and may derive a key from the passphrase, so it blocks.
+    /// Signs a new assertion, and returns the JWT. Fails if the key file or the template file cannot be read or is
+    /// invalid. It reads files and may derive a key from the passphrase, so it blocks.
     pub(crate) fn sign(&self, now_ms: i64) -> Result<String, Unavailable> {
         let (mut header, mut payload) = self.template()?;
         header.insert("alg".to_owned(), self.algorithm.name().into());
@@ -99,6 +100,8 @@ impl Assertion {
             payload.entry(*name).or_insert_with(|| value.as_str().into());
         }
 
+        // A JWT has its times in seconds since the epoch: `iat` is when it was issued, `exp` when it expires, and `nbf`
+        // when it becomes valid. `jti` is its unique id.
         let now = now_ms / 1_000;
         let times = [("iat", now), ("exp", now + self.lifetime_seconds), ("nbf", now - self.not_before_seconds)];
         payload.extend(times.map(|(name, seconds)| (name.to_owned(), seconds.into())));

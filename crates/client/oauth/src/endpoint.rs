@@ -59,7 +59,7 @@ pub struct Endpoint {
     times: EndpointTimes,
     /// The scheme and the credentials of the Authorization header of GET requests.
     pub(crate) login: Option<(&'static str, Field)>,
-    /// Some providers reject `Accept: application/json`.
+    /// Whether requests have `Accept: application/json`, which some providers reject.
     pub(crate) accepts_only_json: bool,
 }
 
@@ -158,6 +158,7 @@ impl Endpoint {
         let Some((scheme, field)) = &self.login else {
             return Ok(self.request(Content { authorization: None, form: None }).await?);
         };
+        // The field has the credential itself, or says where to get it, such as from a file.
         let secret = field.value(Clock::system().now_ms()).await.map_err(|error| ReadError::rejected(error.reason))?;
         let header = format!("{scheme} {secret}");
         match self.request(Content { authorization: Some(&header), form: None }).await {
@@ -241,8 +242,9 @@ impl Endpoint {
     }
 }
 
-/// Builds the TLS settings from a login module's `ssl.*` options. Without `has_identity`, they have no client
-/// certificate. `Choice::all` allows all supported protocols and cipher suites.
+/// Builds the TLS settings from a login module's `ssl.*` options, of which an empty one counts as unset. Without
+/// `has_identity`, they have no client certificate. `Choice::all` allows all supported protocols and cipher suites, and
+/// `system_roots` applies only if the options name no trust store.
 fn tls_config(
     options: &BTreeMap<String, String>,
     disk: &Disk,
@@ -251,8 +253,8 @@ fn tls_config(
     // The prefix covers `ssl.keystore.*` and `ssl.key.password`.
     let applies = |name: &str| has_identity || !name.starts_with("ssl.key");
     let value = |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name));
-    // Only the operating system's files are watched.
-    // `ReloadingKeys` picks up changes of the stores. A disk in memory is read once.
+    // `ReloadingKeys` picks up changes of the stores, but only in the operating system's files. So the stores on an
+    // in-memory or simulated disk are read once, by `ClientKeys`.
     if !disk.is_memory() {
         return ReloadingKeys::new(value).client_config(
             &http_client::OsFiles,

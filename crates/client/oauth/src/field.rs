@@ -57,7 +57,7 @@ impl Field {
         loaded.map_err(|error| Unavailable { reason: error.to_string(), is_final: false })?
     }
 
-    /// Reads or signs the value, which blocks.
+    /// Reads or signs the value, which blocks. An assertion's times of issue and expiry are based on `now_ms`.
     fn load(&self, now_ms: i64) -> Result<String, Unavailable> {
         // The checks of the form keep a key or a configuration file from being sent in place of a token.
         let token = |disk, path, has_form: fn(&str) -> bool, problem: &str| {

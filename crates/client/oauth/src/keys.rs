@@ -18,7 +18,7 @@ use types::Backoff;
 
 use crate::{ReadError, Source};
 
-/// The minimum time between a refresh and the next one that a token triggers.
+/// The default minimum time between two refreshes that tokens trigger.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the validation of a token waits for a refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(15);
@@ -139,7 +139,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Loads the keys and refreshes them when they are due. Never returns. A failed request keeps the old keys.
+    /// Loads the keys, and refreshes them periodically, after a backoff if an attempt has failed, or early when
+    /// `hear_of_unknown` requests it. Never returns. If the key set cannot be read or parsed, the old keys stay.
     pub async fn keep_current(&self) {
         let mut backoff = Backoff::new(self.times.backoff, self.times.backoff_max);
         let mut last_error = None;
@@ -161,6 +162,7 @@ impl Keys {
                         tracing::warn!(from = %self.source, %error, "cannot load the token signing keys (JWKS)");
                     }
                     last_error = Some(error);
+                    // The random number adds jitter to the delay.
                     backoff.next_delay(Random::system().next_u64())
                 }
             };
@@ -173,10 +175,11 @@ impl Keys {
                 () = self.wanted.notified() => {}
                 () = std::future::ready(()) => {}
             }
-            // This releases the tokens that wait in `hear_of_unknown`.
+            // This wakes the validations that wait in `hear_of_unknown`, even if the attempt has failed.
             self.attempts.send_modify(|count| *count += 1);
 
-            // A token's request is heard only `least_between` after the previous one, and stays pending until then.
+            // Tokens trigger at most one refresh per `least_between`, so that tokens with unknown key ids cannot flood
+            // the provider. A request that arrives earlier stays pending until then.
             let wanted_again = async {
                 if let Some(last) = last_wanted {
                     sleep_until(last + self.least_between).await;

@@ -59,6 +59,7 @@ fn proxy(options: &BTreeMap<String, String>, scheme: &str, default_port: u16) ->
     let host = host.trim().trim_matches(['[', ']']);
     // The proxy itself is reached over plain HTTP, whichever scheme it serves. An IPv6 address needs brackets.
     let url = if host.contains(':') { format!("http://[{host}]:{port}") } else { format!("http://{host}:{port}") };
+    // `all` accepts URLs of any scheme, because `for_url` chooses between the two proxies.
     let proxy = Proxy::all(Url::parse(&url).map_err(|_| invalid())?).map_err(|_| invalid())?;
     Ok(Some(match option("User") {
         Some(user) => proxy.basic_auth(user, option("Password").map_or("", String::as_str)),

@@ -61,15 +61,19 @@ impl TokenRequest {
         self
     }
 
-    /// Fills in the values for one attempt, which reads the files and signs a new assertion at `now_ms`.
+    /// Fills in the values for one attempt. A field is a fixed value, a token that is read from a file on each attempt,
+    /// or an assertion, which is a JWT that is signed at `now_ms`. This fails if a field cannot get its value.
     pub(crate) async fn form(&self, now_ms: i64) -> Result<Form, Unavailable> {
-        // A provider could quote the client secret as it is, or Base64-encoded as in the Basic header.
+        // The identity provider's error could quote the client secret as it is, or as in the Basic header. `basic` is
+        // the Base64 of `id:secret`.
         let mut secrets: Vec<String> =
             self.client.iter().flat_map(|client| [client.basic(), client.secret.clone()]).collect();
         let mut pairs = Vec::new();
         for (name, field) in &self.fields {
             let value = field.value(now_ms).await?;
+            // `in_form` applies the encoding of `application/x-www-form-urlencoded`.
             pairs.push(format!("{name}={}", in_form(&value)));
+            // Only `Text` is public. All other fields hold credentials.
             if !matches!(field, Field::Text(_)) {
                 secrets.push(value);
             }

@@ -53,7 +53,8 @@ pub fn keys(options: Options<'_>, disk: &Disk) -> Result<Keys, String> {
         return Err("oauth.jwks.expiry.seconds must be greater than oauth.jwks.refresh.seconds".to_owned());
     }
     let pause = options.seconds("oauth.jwks.refresh.min.pause.seconds")?.unwrap_or(MIN_REFRESH_PAUSE);
-    // The backoff after a failure grows from the minimum pause, and is limited by the refresh interval.
+    // The backoff after a failure grows from the minimum pause to `MAX_KEY_BACKOFF`, or to the refresh interval if that
+    // is shorter. `least_between` limits the rate of the refreshes that a token with an unknown key triggers.
     let times = KeyTimes { refresh, backoff: pause, backoff_max: pause.max(MAX_KEY_BACKOFF.min(refresh)) };
     let mut keys = Keys::new(Source::Endpoint(endpoint), times).least_between(pause);
     keys.expiry = Some(expiry);
@@ -102,8 +103,10 @@ fn secret(options: Options<'_>, name: &str, disk: &Disk) -> Option<Field> {
 }
 
 /// Builds the endpoint whose URL is in the option `name`, with Strimzi's TLS and timeout options.
+/// It reads the trust store and the key store from `disk`.
 fn endpoint(options: Options<'_>, name: &str, disk: &Disk) -> Result<Endpoint, String> {
     let url = options.text(name).ok_or_else(|| format!("{name} is not set"))?;
+    // `shown` removes the user information from the URL, which may contain a password.
     let location = Location::parse(url).map_err(|error| format!("{name} is {}: {error}", shown(url)))?;
     let Location::Web(uri) = &location else { return Err(format!("{name} must be an https or http URL")) };
     // An open location uses plain HTTP to another machine.
@@ -111,12 +114,14 @@ fn endpoint(options: Options<'_>, name: &str, disk: &Disk) -> Result<Endpoint, S
         tracing::warn!(url = %location, "{name} is not encrypted, so its traffic can be read and changed; use https");
     }
 
-    // Vltava's own options for a proxy stay, and `oauth.ssl.*` become Kafka's `ssl.*`.
+    // `options.0` is the map of all options of the login module. `Endpoint::new` reads the proxy options, such as
+    // `https.proxyHost`, unchanged, and needs Strimzi's `oauth.ssl.*` under Kafka's names `ssl.*`.
     let mut translated = options.0.clone();
     for (option, value) in options.0 {
         let Some(key) = option.strip_prefix("oauth.").filter(|key| key.starts_with("ssl.")) else { continue };
         let value = match key {
-            // Only an empty value turns the check of the host name off.
+            // In Strimzi, only an empty value turns the check of the host name off. `Endpoint::new` takes an empty
+            // value as not set, so it gets `none` instead.
             "ssl.endpoint.identification.algorithm" => {
                 if value.is_empty() {
                     "none"
@@ -134,7 +139,7 @@ fn endpoint(options: Options<'_>, name: &str, disk: &Disk) -> Result<Endpoint, S
         read: options.seconds("oauth.read.timeout.seconds")?.unwrap_or(TIMEOUT),
     };
     let mut endpoint = Endpoint::new(uri, &translated, disk, times)?;
-    // The option's default is `true`.
+    // This sends `Accept: application/json`, which some providers reject. The option's default is `true`.
     endpoint.accepts_only_json = options.flag("oauth.include.accept.header", true)?;
     Ok(endpoint)
 }

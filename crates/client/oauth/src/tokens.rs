@@ -170,8 +170,8 @@ impl Tokens {
 
     /// Obtains a new token from the grant, and schedules its renewal.
     async fn fetch(&self) -> Result<Held, NoToken> {
-        // Only a provider's response states a lifetime. A file's error is not permanent (`false`), because another
-        // program writes it. Invalid options are permanent (`true`).
+        // Only a provider's response states a lifetime. The last argument of `none` says whether the error is
+        // permanent. That of a file is not, because another program may still write it, but invalid options are.
         let (token, lifetime_ms) = match &self.grant {
             Grant::Credentials(endpoint, credentials) => {
                 self.request_token(endpoint, &TokenRequest::with_secret(credentials)).await?
@@ -191,9 +191,11 @@ impl Tokens {
         };
 
         let now_ms = self.clock.now_ms();
+        // This parses the token as a JWT and reads its `exp` claim, without verifying the signature.
         let end_ms = match expires_at_ms(&token) {
             Ok(end_ms) => end_ms,
-            // An opaque token is not a JWT and has no `exp` claim, so the stated lifetime applies.
+            // An opaque token is not a JWT and has no `exp` claim, so the stated lifetime applies. It must be printable
+            // ASCII without spaces (`is_one_word`).
             Err(_) if self.allows_opaque && token.len() <= MAX_TOKEN_BYTES && is_one_word(&token) => {
                 now_ms.saturating_add(lifetime_ms.unwrap_or(UNKNOWN_LIFETIME_MS))
             }
@@ -289,8 +291,9 @@ fn explained(error: &EndpointError, form: &Form) -> String {
         (401, _) | (_, "invalid_client") => "; check the client id and secret",
         _ => "",
     };
-    // A secret may be quoted form-encoded, or as it is, in which case it has passed through `printable` with the rest
-    // of the reason. Replacing a blank one would garble the text.
+    // The provider may quote a secret form-encoded or as it is. The reason has passed through `printable`, which
+    // reduces a text to one line of ASCII, so the plain secret gets the same treatment. Replacing a blank secret would
+    // garble the text.
     let secrets = form.secrets.iter().flat_map(|secret| [in_form(secret), printable(secret)]);
     let secrets = secrets.filter(|secret| !secret.trim().is_empty());
     let reason = secrets.fold(reason.clone(), |text, secret| text.replace(&secret, "[hidden]"));

@@ -43,7 +43,10 @@ pub(super) struct Explain {
 }
 
 impl Explain {
+    /// Decides each operation on each resource for the principal. The report has the decisions as a table and as JSON,
+    /// with notes on what may make the brokers decide differently.
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // `some` returns the type and name of each resource on the command line, and fails if there is none.
         let resources = self.resources.some()?;
         // The settings of the first node stand for those of the cluster.
         let node =
@@ -69,6 +72,7 @@ impl Explain {
             for operation in operations {
                 let (decision, reason) = decide(&authorizer, &principal, host, *operation, Resource { kind, name });
                 table.row([operation.name(), kind.name(), name, if decision.allowed { "yes" } else { "no" }, &reason]);
+                // `document` gives the deciding ACL's fields as JSON.
                 let acl = if let Reason::Acl(acl) = decision.reason { Some(document(acl)) } else { None };
                 decisions.push(json!({
                     "operation": operation.name(), "resource": kind.name(), "name": name,
@@ -83,11 +87,13 @@ impl Explain {
             true => report.line(&principal),
             false => report.line(format!("{principal}, member of {}", groups.join(", "))),
         }
+        // The sentence replaces a table without rows.
         report.table(&table, "no operations");
         for note in notes.iter() {
             report.line(note);
         }
 
+        // These are the fields of the JSON output.
         report.set("principal", principal.to_string());
         report.set("groups", groups);
         report.set("decisions", decisions);
@@ -128,6 +134,8 @@ impl Explain {
             acls => acls.map_err(missing_permission)?,
         };
 
+        // The authorizer gets all ACLs. Only the note on hosts is limited to those whose pattern matches a resource on
+        // the command line.
         let resources = self.resources.all();
         let mut relevant =
             acls.iter().filter(|acl| resources.iter().any(|(kind, name)| acl.kind == *kind && acl.is_about(name)));

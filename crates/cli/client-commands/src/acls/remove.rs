@@ -7,7 +7,7 @@ use vltava_client::{Acl, AclFilter, AclPermission, Admin, AdminError, Granted, P
 
 use super::{Resources, add_to_report, operation, principal, words};
 
-/// The prefixed ACLs that a warning names.
+/// The maximum number of prefixed ACLs that a warning names.
 const MAX_NAMED: usize = 3;
 
 /// Remove ACLs.
@@ -55,7 +55,8 @@ impl Remove {
             return preview(admin, &filters).await;
         }
 
-        // Before the removal, which may take the caller's own permission away.
+        // Find the prefixed ACLs that will still apply. This precedes the removal, which may take away the caller's own
+        // permission to list ACLs.
         let missed = if has_resources && !self.prefixed { missed_prefixes(admin, &filters).await } else { None };
         let mut report = Report::new();
         let mut removed = Vec::new();
@@ -71,11 +72,13 @@ impl Remove {
         super::warn_of_owners(admin, &removed).await;
         add_to_report(&mut report, &removed, "no matching ACLs");
 
-        // Only this form of the command has a preview, from which a script must tell the removal.
+        // A command without a resource also has a preview, which lists ACLs too. This JSON field lets a script
+        // distinguish the removal from the preview.
         if !has_resources {
             report.set("executed", true);
         }
         if let Some(note) = missed {
+            // `visible` escapes control characters, which the names in ACLs can contain.
             terminal::warn(&terminal::visible(&note));
             report.set("notes", vec![note]);
         }
@@ -143,6 +146,7 @@ async fn preview(admin: &Admin, filters: &[AclFilter]) -> Result<Report, Failure
 /// A warning about the prefixed ACLs that apply to the named resources, which filters for literal ones do not remove.
 /// `None` if there are none, or if they cannot be read.
 async fn missed_prefixes(admin: &Admin, filters: &[AclFilter]) -> Option<String> {
+    // `Match` finds every ACL that applies to the name: literal, wildcard and prefixed.
     let widen = |filter: &AclFilter| AclFilter { pattern: PatternFilter::Match, ..filter.clone() };
     let mut missed = find(admin, &Vec::from_iter(filters.iter().map(widen))).await.ok()?;
     missed.retain(|acl| acl.pattern == PatternType::Prefixed);

@@ -25,12 +25,14 @@ impl Connections {
         let clients: Vec<Admin> = (0..self.count).map(|_| connect.admin()).collect::<Result<_, _>>()?;
         let mut report = Report::new();
         report.set("connections", self.count);
-        // The first request opens the connection, and the second reuses it.
+        // Each client connects only for its first request, and reuses the connection for the second.
         for (what, key) in [("connected and got a response", "connect"), ("got a second response", "ask")] {
             let began = Instant::now();
             let times = query_each(&clients).await?;
             let seconds = began.elapsed().as_secs_f64();
             let rate = self.count as f64 / seconds;
+            // The report has a text form, to which `line` adds, and a JSON form, to which `set` adds. `times.text()`
+            // and `times.document()` give the percentiles and the maximum of the response times in these two forms.
             report.line(format!("{} clients {what} in {seconds:.3} s, {rate:.0}/s: {}", self.count, times.text()));
             report.set(&format!("{key}_seconds"), seconds);
             report.set(&format!("{key}_ms"), times.document());
@@ -39,7 +41,7 @@ impl Connections {
     }
 }
 
-/// Sends one request from every client at the same time, and returns the response times.
+/// Sends one Metadata request from every client at the same time, and returns the response times.
 async fn query_each(clients: &[Admin]) -> Result<Times, Failure> {
     let mut requests = JoinSet::new();
     for client in clients {

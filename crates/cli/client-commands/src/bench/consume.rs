@@ -43,10 +43,15 @@ struct Read {
 }
 
 impl Consume {
+    /// Runs `--readers` consumers at once, each until it has read `--records` records or the whole topic, and reports
+    /// their combined throughput. The measured time includes the creation of the consumers, but not the filling of a
+    /// temporary topic.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        // `with_topic` passes the topic of `--topic`, or else creates a temporary one and deletes it afterwards.
         self.subject
             .with_topic(connect, async |topic| {
-                // A temporary topic is empty, so one producer fills it first, without a rate limit.
+                // A temporary topic is empty, so `write` first fills it with `--records` records of `--size` bytes. Its
+                // last two arguments select one producer and no rate limit.
                 if self.subject.topic.is_none() {
                     write(&self.subject, connect, topic, self.load, 1, None).await?;
                     terminal::progress("reading");
@@ -66,6 +71,7 @@ impl Consume {
                 }
 
                 let mut report = Report::new();
+                // This adds the records and megabytes per second to the report.
                 rates(&mut report, sum.records, sum.bytes, began.elapsed().as_secs_f64());
                 let wanted = self.load.records * self.readers;
                 if sum.records < wanted {

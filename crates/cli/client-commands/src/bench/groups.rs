@@ -45,9 +45,11 @@ struct Member {
 impl Groups {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let mut subject = self.subject.clone();
-        // Every member must get at least one partition.
-        // The group grows to `members + 1` when the further member joins.
+        // A temporary topic needs a partition for each member, or `settle` would time out. The group grows to
+        // `members + 1` in the second measurement. A topic that the user has named keeps its partitions.
         subject.partitions = subject.partitions.max(i32::try_from(self.members + 1).unwrap_or(i32::MAX));
+        // `with_topic` uses the topic that the user has named, or else creates a temporary one with
+        // `subject.partitions`.
         subject
             .with_topic(connect, async |topic| {
                 let partitions = super::consume::all_partitions(connect, topic).await?.len();
@@ -91,6 +93,7 @@ impl Groups {
 
     /// Starts a member, which polls until it is told to leave and keeps its entry in `shares` up to date.
     fn join(&self, connect: &Connect, topic: &str, number: u64, shares: &Shares) -> Result<Member, Failure> {
+        // These are the client settings of the connection, with those of `--client` on top.
         let mut pairs = self.subject.pairs(connect)?;
         set(&mut pairs, "group.id", &format!("{topic}-group"));
         set(&mut pairs, "enable.auto.commit", "false");

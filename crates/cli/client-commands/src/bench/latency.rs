@@ -18,7 +18,7 @@ use super::{Subject, Times};
 const WARM_UP: Duration = Duration::from_secs(1);
 /// A record that has not arrived after this time counts as lost.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A record carries the moment at which it should have been sent.
+/// The length of the scheduled send time with which each value starts.
 const MOMENT_BYTES: usize = 8;
 
 /// Measure end-to-end latency, from a record's scheduled send time until a consumer receives it.
@@ -42,12 +42,14 @@ pub(crate) struct Latency {
 
 /// Parses a duration with a unit, such as `2m`, or a plain number of seconds.
 fn seconds(text: &str) -> Result<f64, String> {
-    // The unit of the result is 1 ms.
+    // The argument 1 is the unit of the result in milliseconds.
     let with_unit = config::units::in_units(text, 1).filter(|ms| *ms > 0);
     with_unit.map_or_else(|| positive(text), |ms| Ok(ms as f64 / 1000.0))
 }
 
 impl Latency {
+    /// Produces records at a fixed rate while consuming them, and reports the percentiles of their latency.
+    /// `with_topic` supplies the user's topic, or else a temporary one that it deletes afterwards.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         self.subject
             .with_topic(connect, async |topic| {
@@ -58,6 +60,7 @@ impl Latency {
                 }
 
                 let began = Instant::now();
+                // `warm_up` and `total` are numbers of records.
                 let warm_up = (WARM_UP.as_secs_f64() * self.rate).ceil() as u64;
                 let total = warm_up + (self.seconds * self.rate).ceil() as u64;
                 let sending = tokio::spawn(send(
@@ -75,6 +78,7 @@ impl Latency {
                 consumer.close().await?;
                 let times = times?;
 
+                // `line` adds to the text output, and `set` to the output of `--json`.
                 let mut report = Report::new();
                 report.line(format!("{} records, {} per second: {}", total - warm_up, self.rate, times.text()));
                 report.set("records", total - warm_up);
@@ -143,13 +147,14 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
             )));
         }
 
+        // `EVERY` is the interval between progress updates.
         if now >= last_progress + EVERY {
             last_progress = now;
             terminal::progress(&format!("{received} of {total} records received"));
         }
 
         for record in &records {
-            // Skip the records of other producers.
+            // A value that is too short for a send time is another producer's. A longer one cannot be recognized.
             let Some(moment) = record.value.as_ref().and_then(|value| value.first_chunk::<MOMENT_BYTES>()) else {
                 continue;
             };

@@ -60,6 +60,7 @@ impl Bench {
         let Bench { connect, verb } = self;
         // In a build that is only partly optimized, this says that the client may limit the results.
         terminal::quick_build::note_unoptimized(&["the benchmark's client"]);
+        // This runtime has a worker thread, so the clients' tasks run beside the benchmark's own future.
         let report = block_on_workers(async {
             match verb {
                 Verb::Produce(verb) => verb.run(&connect).await,
@@ -117,7 +118,8 @@ async fn with_own_topic<T>(
     let admin = connect.admin()?;
     let name = format!("vltava-bench-{}", Uuid::from_random(Random::system().next_16()));
     let topic = NewTopic { partitions: Some(partitions), ..NewTopic::with_defaults(&name) };
-    // Listen for signals from here on, so that a topic that is being created is deleted too.
+    // `Stop` catches SIGINT and SIGTERM from here on, and `asked` completes once one has arrived. So a signal
+    // during the creation does not end the process, and the topic is deleted too.
     let mut stop = Stop::new()?;
     create(&admin, topic).await?;
     let outcome = tokio::select! {
@@ -133,6 +135,7 @@ async fn with_own_topic<T>(
 }
 
 async fn create(admin: &Admin, topic: NewTopic) -> Result<(), Failure> {
+    // `Execution::Apply` creates the topic, instead of only validating the request.
     for created in admin.create_topics([topic], Execution::Apply).await.into_values() {
         created?;
     }

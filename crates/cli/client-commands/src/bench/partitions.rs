@@ -26,12 +26,15 @@ pub(crate) struct Partitions {
 }
 
 impl Partitions {
+    /// Reports when the topic's creation returned and when all its partitions were usable, both from the start.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let began = Instant::now();
+        // The closure runs once a temporary topic has been created. The topic is deleted afterwards.
         with_own_topic(connect, self.count, async |topic| {
             let created = began.elapsed().as_secs_f64();
             let admin = connect.admin()?;
-            // A partition is usable once its leader responds to ListOffsets.
+            // A partition is usable once its leader responds to ListOffsets. The wait has no timeout, but a stop signal
+            // makes `with_own_topic` cancel it.
             loop {
                 // A broker whose metadata lags does not know the topic yet.
                 if let Ok(partitions) = all_partitions(connect, topic).await {
@@ -49,6 +52,7 @@ impl Partitions {
                 "{} partitions: created after {created:.3} s, all usable after {usable:.3} s",
                 self.count
             ));
+            // `set` adds a field to the JSON form of the report.
             report.set("partitions", self.count);
             report.set("created_seconds", created);
             report.set("usable_seconds", usable);

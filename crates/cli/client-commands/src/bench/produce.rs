@@ -57,6 +57,8 @@ pub(super) fn positive(text: &str) -> Result<f64, String> {
 
 impl Produce {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        // `with_topic` runs the closure on the benchmark's topic, and deletes the topic afterwards if it has created
+        // it.
         self.subject
             .with_topic(connect, async |topic| {
                 let began = Instant::now();
@@ -73,8 +75,8 @@ impl Produce {
 }
 
 /// Writes all records and waits for the last acknowledgement.
-/// `rate` limits the records per second of all producers together. The result has each record's time until its
-/// acknowledgement.
+/// `subject` adds the benchmark's client properties to those of `connect`. `rate` limits the records per second of all
+/// producers together. The result is a histogram of the records' times until their acknowledgement.
 pub(super) async fn write(
     subject: &Subject,
     connect: &Connect,
@@ -86,6 +88,7 @@ pub(super) async fn write(
     let sent = Arc::new(AtomicU64::new(0));
     let mut running = JoinSet::new();
     for number in 0..producers {
+        // If an invalid property came from a flag, `explain` names the flag in the error.
         let (config, warnings) =
             ProducerConfig::from_properties(subject.pairs(connect)?).map_err(|error| connect.explain(&error))?;
         // All producers have the same settings, so only the first prints the warnings.

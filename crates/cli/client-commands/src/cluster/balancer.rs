@@ -1,5 +1,6 @@
 //! `vltava cluster balancer`, and a drain that the balancer performs.
 
+use activity::denial::Denial;
 use clap::Args;
 use config::units::format_duration;
 use reassignment::balancer::{self, Status};
@@ -9,7 +10,7 @@ use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash, explain, list, size};
 use types::NodeId;
-use vltava_client::Admin;
+use vltava_client::{AclOperation, AclResourceType, Admin};
 
 use super::progress::{self, Screen, counted};
 use super::snapshot::require_brokers;
@@ -23,16 +24,22 @@ use super::snapshot::require_brokers;
 pub(super) struct Balancer {}
 
 impl Balancer {
+    /// Reports the balancer's state, the brokers' load and the moves. `report.line` adds text, and `report.set` adds a
+    /// field for `--json`.
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // This rejects `--bootstrap-controller`.
         require_brokers(admin)?;
         // The balancer is the part of Vltava that moves replicas by itself, and drains (empties) the brokers that it is
-        // told to.
+        // told to. The status is `None` if no broker reports one, as when the caller lacks Describe on the cluster.
         let Some(status) = balancer::status(admin).await? else {
-            // `unknowns` has the reads that have failed in this command. The empty list means that none of them is
-            // reported elsewhere.
+            // `unknowns` has the reads that have failed in this command. `sentences` omits the failures that the lines
+            // in its first argument already name, and there are no such lines here.
             let mut causes = admin.unknowns().sentences(&[], explain);
             if causes.is_empty() {
-                causes.push("that needs this version of Vltava, and Describe on the cluster".to_owned());
+                // No read has failed, so the error suggests the missing ACL. `grant` is the command that adds it.
+                let denial = Denial::new(AclOperation::Describe, AclResourceType::Cluster, "");
+                let grant = denial.grant(activity::principal(admin).await.as_deref());
+                causes.push(format!("that needs this version of Vltava, and Describe on the cluster (`{grant}`)"));
             }
             return Err(Failure::new(format!("no broker reports on a balancer: {}", causes.join("; "))));
         };
@@ -46,12 +53,13 @@ impl Balancer {
         print_drains(&mut report, &status);
         // Each wait is a reason why the balancer does not move something yet.
         for wait in status.waits.iter() {
-            report.line(format!("  {}", balancer::describe_wait(wait)));
+            let mark = if status.is_blocked && wait.is_blocking { "blocked: " } else { "" };
+            report.line(format!("  {mark}{}", balancer::describe_wait(wait)));
         }
 
         let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
         super::print_load(&mut report, admin, &brokers).await;
-        // This adds a note for each broker that is down.
+        // For each broker that is down, this adds the note "broker 2 is down, so its load is unknown" to `unknowns`.
         activity::stopped::note(admin, "its load is unknown").await;
         print_figures(&mut report, &status);
         print_moves(&mut report, &status);
@@ -60,8 +68,11 @@ impl Balancer {
         }
         report.set("hidden_moves", status.hidden_moves);
         report.set("state", status.state());
+        // The balancer is blocked if, for the last five minutes by default, it has always had a wait that is unlikely
+        // to end without an operator.
         report.set("is_blocked", status.is_blocked);
         report.set("drained", status.drained());
+        // `draining` has all brokers that the balancer is told to drain, including those that are `drained` already.
         report.set("draining", status.draining);
         report.set("waits", json!(status.waits));
         Ok(report)
@@ -95,7 +106,7 @@ fn print_figures(report: &mut Report, status: &Status) {
     }
     if !table.is_empty() {
         report.line("");
-        report.line("it decides from these figures; the traffic includes replication, and is the mean of its window:");
+        report.line("it decides from these figures; the traffic is a mean, and includes replication:");
         report.table(&table, "");
     }
     report.set("figures", json!(status.figures));

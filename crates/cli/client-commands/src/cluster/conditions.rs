@@ -42,7 +42,9 @@ pub(super) struct Conditions {
 }
 
 impl Conditions {
+    /// Lists the conditions that match the flags. A condition is a problem that a node or a service has raised.
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // The brokers report the conditions, so this rejects `--bootstrap-controller`.
         require_brokers(admin)?;
         let Conditions { name, topic, group, mirror, connector } = self;
         if let Some(name) = &name {
@@ -50,12 +52,13 @@ impl Conditions {
             terminal::parse::warn_of_unknown("condition", &known, name);
         }
 
-        // A condition is a problem that a node or a service raises. Its subject is what it is about, and an unset field
-        // matches all.
+        // A condition's subject is what it is about, and an unset field matches all. Every broker is queried, and
+        // `failures` has those whose request failed. The request selects only by subject, so `--name` is applied here.
         let filter = Subject { topic, group, mirror, connector, ..Subject::default() };
         let (mut listing, failures) = health::conditions::read_all(admin, &filter).await?;
         listing.conditions.retain(|condition| name.as_ref().is_none_or(|name| *name == condition.name));
-        // `unlisted` has, for each name, the number of conditions that the brokers did not list.
+        // `unlisted` counts, for each name, the conditions that the brokers have left out: those beyond their limit for
+        // one name, and those that ACLs hide from the caller.
         listing.unlisted.retain(|unlisted| name.as_ref().is_none_or(|name| *name == unlisted.name));
 
         let mut report = Report::new();
@@ -69,6 +72,8 @@ impl Conditions {
             report.line("no conditions");
         }
 
+        // Both calls record a failure, so the exit code is 1. `refuse` takes a message of this command instead of the
+        // error. The request is Vltava's own, so it fails with `UnsupportedVersion` on Apache Kafka.
         for (broker, error) in &failures {
             match error.code() {
                 Some(ErrorCode::UnsupportedVersion) => {
@@ -78,12 +83,14 @@ impl Conditions {
             }
         }
 
+        // For each fenced broker, this adds the warning "broker N is down, so" with this text to the command's output.
         activity::stopped::note(admin, "its conditions are unknown; run `vltava cluster health`").await;
         // Only an unfiltered list could be mistaken for a check of the whole cluster.
         if name.is_none() && filter == Subject::default() {
             terminal::note(SEE_HEALTH);
         }
 
+        // `set` adds a field to the document that `--json` prints.
         report.set("conditions", serde_json::to_value(&listing.conditions).unwrap_or_default());
         report.set("unlisted", serde_json::to_value(&listing.unlisted).unwrap_or_default());
         Ok(report)

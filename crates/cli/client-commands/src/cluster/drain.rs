@@ -1,4 +1,7 @@
 //! `vltava cluster drain ID...`: move all replicas off nodes, and remove them from the voters.
+//!
+//! The *balancer* is the part of the cluster that moves replicas by itself. Its list `draining` has the brokers that it
+//! empties and keeps empty.
 
 use std::time::Duration;
 
@@ -50,19 +53,23 @@ impl Drain {
         self.ids.dedup();
         let ids = &self.ids[..];
 
+        // The snapshot has all that a plan needs: partitions, disks, broker configs, reassignments and traffic.
         let mut snapshot = moving::read(admin).await?;
         let leaves_quorum = !self.keep_voter && !self.flags.cancel;
-        // This waits for a majority without the first node. `check_voters` then checks each removal.
+        // This waits for a majority without the first node. `check_voters` then checks each removal. `STYLE` sets only
+        // how errors and progress are shown.
         let voters =
             if leaves_quorum { await_majority(admin, ids[0]).await? } else { Voters::read(admin, STYLE).await? };
+        // `offer_replacement` needs the voters, because the command that formats a new machine differs for a voter.
         snapshot.voters = Some(voters.clone());
         let removed_voters: Vec<NodeId> =
             ids.iter().copied().filter(|id| leaves_quorum && voters.contains(*id)).collect();
 
-        // A finding is a problem with its cause and remedy. Any finding that is an error rejects the run before it
-        // changes something.
+        // `Run::new` plans the moves. A finding is a problem with its cause and remedy. Any finding that is an error
+        // rejects the run before it changes something.
         let mut run = Run::new(&self.flags, Goal::Drain(ids), &snapshot)?;
-        // The balancer's list may have a mistyped id, which a cancellation must be able to remove.
+        // An id that the cluster does not know is an error. But the balancer's list may have a mistyped id, which a
+        // cancellation must be able to remove.
         let must_exist = ids.iter().filter(|id| !(self.flags.cancel && snapshot.draining.contains(id)));
         run.findings.extend(must_exist.filter_map(|id| unknown_node(&snapshot, &voters, *id)));
         // Partitions that ACLs hide from the caller may have replicas on these nodes, so a drain needs to see all.
@@ -74,8 +81,7 @@ impl Drain {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
 
-        // The balancer is the part of Vltava that moves replicas by itself. `draining` lists the brokers that it
-        // empties and keeps empty.
+        // This fails if no broker responds: a balancer that is wrongly taken for off would refill the drained broker.
         let balancer = reassignment::balancer::status_for_drain(admin).await?;
         let has_balancer = balancer.is_working();
         let status = self.move_replicas(admin, &mut run, &snapshot, &balancer).await?;
@@ -109,6 +115,7 @@ impl Drain {
             all_steps.extend(steps);
         }
 
+        // These are the fields of the JSON output.
         report.set("node", ids[0]);
         report.set("nodes", ids.to_vec());
         report.set("removes_voter", proceeds && !removed_voters.is_empty());
@@ -153,6 +160,7 @@ impl Drain {
             |id: &NodeId| snapshot.brokers.get(id).is_some_and(|broker| broker.liveness != Liveness::Unlisted);
         let registered: Vec<NodeId> = self.ids.iter().copied().filter(is_registered).collect();
         if registered == self.ids && !self.flags.needs_own_run() {
+            // The balancer performs the whole drain, which then continues even if the command ends.
             return run.delegate(admin).await;
         }
         // The command moves the replicas itself, and afterwards puts the registered brokers on the balancer's list.
@@ -160,7 +168,8 @@ impl Drain {
         if status != Status::Done || registered.is_empty() {
             return Ok(status);
         }
-        // Otherwise the balancer would fill them again. It may have begun between two of the command's moves.
+        // The command waits until the balancer finds them empty. Without this, the balancer would fill them again, and
+        // it may have begun to do so between two of the command's moves.
         run.hand_over(admin, &registered).await
     }
 
@@ -180,7 +189,7 @@ impl Drain {
             steps.push(format!("run `vltava cluster unregister {id}`"));
         }
         if voters.contains(id) && !self.keep_voter {
-            steps.push("remove its address from controller.quorum.bootstrap.servers on the other nodes".to_owned());
+            steps.push("in the other nodes' files, replace its address in controller.quorum.bootstrap.servers with that of a voter".to_owned());
         }
         steps
     }
@@ -292,6 +301,7 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 /// So this fails if a partition outside the run's moves still has a replica on one of these nodes.
 async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<(), Failure> {
     let moved = run.targets();
+    // The default `Parts` omit the log directories, the brokers' configurations and the reassignments.
     let snapshot = read_snapshot(admin, Parts::default()).await?;
     for id in ids {
         let added = snapshot.select(|partition| {

@@ -81,15 +81,19 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
     report.set("findings", sorted.iter().map(document).collect::<Vec<_>>());
 }
 
-/// The same with one entry for each cause. The document keeps all findings, and its `problems` refer to them by index.
+/// Like `add`, but the text has one entry for each root cause, with the findings that follow from it as its effects.
+/// The JSON document keeps all findings, and its `problems` refer to them by index.
 fn add_by_cause(report: &mut Report, findings: &[Finding]) {
     let sorted = errors_first(findings);
     let mut documents = Vec::new();
-    // A problem is one finding that is a cause, with the findings that are its effects. Both are indexes into `sorted`.
+    // Here, a problem is the finding that is a root cause, with its effects. Both are indexes into `sorted`. A
+    // finding's own fields `problem` and `cause` are texts: what is wrong, and why. Its `check` is a stable name for
+    // scripts.
     for problem in problems::group(&sorted) {
         let cause = &sorted[problem.cause];
         // The page of the manual on what to do about this check, if there is one.
         let runbook = runbook(cause.check);
+        // A problem has the worst severity and the worst impact on clients among its cause and its effects.
         report.line(format!("{}: {}", problem.severity.name(), cause.problem));
         report.line(format!("  clients  {}", problem.clients.describe()));
         describe(report, cause);

@@ -41,6 +41,7 @@ pub(super) struct Health {
 
 impl Health {
     pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcome, Failure> {
+        // This rejects `--bootstrap-controller`, because controllers do not describe topics or log directories.
         require_brokers(admin)?;
         let mut passed = "the cluster is healthy".to_owned();
         let failed = "the cluster is not healthy".to_owned();
@@ -48,12 +49,16 @@ impl Health {
             passed += &format!(" (ignored: {})", self.ignore.join(", "));
         }
         self.flags.ignore = self.ignore;
+        // Services are what runs beside the brokers, such as connectors and tables.
         if self.ignore_services {
             passed += ", apart from its services";
             self.flags.ignore.extend(service_checks().map(str::to_owned));
         }
+        // The report lists a finding that is the effect of another under that cause.
         self.flags.groups_by_cause = true;
         let check = async || examine(admin, self.expect_brokers).await;
+        // `run` repeats the check with `--wait`, and reports its last findings. The output ends with `passed` or
+        // `failed`, and `field` names the boolean that says the same in JSON.
         self.flags.run(admin, Verdict { field: "healthy", passed, failed }, check).await
     }
 }

@@ -61,7 +61,9 @@ pub(super) struct History {
 }
 
 impl History {
+    /// Reads the matching entries from the history topic, and reports them with the oldest first.
     pub(super) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
+        // This rejects `--bootstrap-controller`, because only brokers serve topics.
         require_brokers(admin)?;
         // A caller without Describe on the cluster gets a note that some changes and names are hidden.
         history::note_if_restricted(admin).await;
@@ -82,8 +84,11 @@ impl History {
         if as_csv {
             return print_csv(history);
         }
+        // Only the text shows operations. The JSON document gets the single entries, through `report.set`.
         let operations = if as_json { Vec::new() } else { history::operations(&history.changes) };
-        // Each node writes its own changes, so the order of the topic is not quite that of time.
+        // Each node writes its own changes, so the order of the topic is not quite that of time. The search returns
+        // the newest first, so the reversal restores the topic's order. `shared_sort_by` keeps it for equal times: it
+        // is a stable `sort_by` that generates less code.
         history.changes.reverse();
         history.changes.shared_sort_by(|a, b| a.at_ms.cmp(&b.at_ms));
 
@@ -97,6 +102,7 @@ impl History {
             print(&mut report, operation);
         }
         match history.failure {
+            // `refuse` records a failure of the command. The changes that were read are still printed.
             Some(failure) => report.refuse("topic", CHANGE_HISTORY, failure),
             None if history.changes.is_empty() => report.line("no matching changes"),
             None => {}
@@ -104,6 +110,7 @@ impl History {
 
         report.set("changes", serde_json::to_value(&history.changes).unwrap_or_default());
         report.set("has_more", history.next_offset.is_some());
+        // The notes go to standard error as warnings, and into the JSON document.
         crate::usage::print_unknown(&mut report, history.notes);
         Ok(report)
     }
@@ -144,6 +151,7 @@ fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
             // `cell` quotes the text and keeps a spreadsheet from evaluating it. Its second result says whether that
             // changed the text.
             let cells = export::row(change, time::format(change.at_ms)).map(|text| record_filter::csv::cell(&text).0);
+            // On a terminal, `terminal::data` escapes control characters.
             rows.data(terminal::data(&cells.join(",")));
         }
         // `false` prints text instead of JSON.
@@ -162,7 +170,6 @@ fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
 /// Adds one line for a change, and one for each key that it has set, changed or removed.
 fn print(report: &mut Report, change: &Change) {
     let at = time::format(change.at_ms);
-    // A gap marks a place where changes may be missing.
     if change.is_gap() {
         return report.line(format!("{at}  GAP: {}", change.action));
     }

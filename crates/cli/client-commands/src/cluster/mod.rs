@@ -112,6 +112,8 @@ impl Verb {
 }
 
 impl Describe {
+    /// Lists the nodes with their states. Through brokers, it also shows their load and conditions. With
+    /// `--bootstrap-controller` (`is_for_controllers`), it lists only the controllers.
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let cluster = admin.describe_cluster(self.fenced).await?;
         let mut report = Report::new();
@@ -119,9 +121,12 @@ impl Describe {
         let mut table = Table::new(&["NODE", "ADDRESS", "RACK", "STATE"]);
         let mut documents = Vec::new();
 
-        // The requests for the load and the conditions record what a broker does not report.
+        // `admin` records each failed read in `unknowns`, which the report prints as warnings. The clone `unrecorded`
+        // does not, because the requests for the load and the conditions below already record each broker that does not
+        // respond.
         let unrecorded = admin.unrecorded();
-        // The probe connects to each broker. `STYLE` says how the crate `health` words errors and shows progress.
+        // The probe connects to each unfenced broker to see whether it responds. `STYLE` says how the crate `health`
+        // words errors and shows progress.
         let probe = if admin.is_for_controllers() { None } else { Some(Nodes::read(&unrecorded, STYLE).await) };
         let has_failed_probe = matches!(probe, Some(Err(_)));
         if let Some(Err(error)) = &probe {
@@ -130,7 +135,9 @@ impl Describe {
         let probed = probe.and_then(Result::ok);
         let unreachable = probed.as_ref().map(Nodes::unreachable).unwrap_or_default();
 
-        // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
+        // Brokers name an arbitrary broker as the controller, because each of them forwards requests. So the table
+        // marks that node only if a controller has responded, or if there is just one node. The JSON keeps the id as
+        // reported.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
         let active: Vec<i32> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
         for listed in cluster.nodes {
@@ -165,12 +172,15 @@ impl Describe {
         }
 
         if !admin.is_for_controllers() {
-            // Conditions are the problems that nodes raise. Only those about a node itself belong in this report.
+            // Conditions are the problems that nodes and services raise. This report has those that a node has raised,
+            // unless they are about a topic or a group.
             let mut conditions = ::health::conditions::read(admin, &Default::default()).await;
             conditions.retain(|active| {
                 active.reporting_node.is_some() && active.subject.topic.is_none() && active.subject.group.is_none()
             });
-            // Dead voters are unreachable brokers, or they make the brokers raise conditions.
+            // `lost_quorum` returns a finding if DescribeQuorum gets no response. It is called only if a voter may be
+            // down. Such a voter is either an unreachable broker, or a separate controller whose absence makes the
+            // brokers raise conditions.
             let is_in_doubt = !unreachable.is_empty()
                 || conditions.iter().any(|active| active.severity == ::conditions::Severity::Error);
             if let Some(probed) = probed.filter(|_| is_in_doubt)
@@ -203,8 +213,10 @@ fn state_of(is_fenced: bool, responds: Option<bool>, is_controller: bool) -> &'s
     }
 }
 
-/// Apache Kafka reports no load. For any other broker without a row, the client records the reason.
+/// Adds a table of the brokers' load. Apache Kafka reports no load. For any other broker without a row, the client
+/// records the reason.
 async fn print_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
+    // The table has only brokers, so none of the busiest partitions is requested.
     let busiest_partitions = 0;
     let loads = Vec::from_iter(activity::load::read(admin, brokers, busiest_partitions).await.brokers);
     if !loads.is_empty() {

@@ -92,7 +92,8 @@ pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
 }
 
 impl<'a> Run<'a> {
-    /// Makes the plan. An impossible plan becomes findings.
+    /// Plans the moves for `goal`, unless `--cancel` is set. Only an unknown broker in `--exclude` fails the call.
+    /// Other problems become findings: the warnings and errors of the report. `execute` rejects a run with an error.
     pub(super) fn new(flags: &'a MoveFlags, goal: Goal<'a>, snapshot: &'a Snapshot) -> Result<Run<'a>, Failure> {
         if let Some(id) = flags.exclude.iter().find(|id| !snapshot.brokers.contains_key(id)) {
             return Err(Failure::usage(format!("--exclude: the cluster has no broker {id}")));
@@ -114,10 +115,11 @@ impl<'a> Run<'a> {
             // The run waits for the reassignments in progress, so one that can never finish is an error.
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
+            // The plan starts from the cluster as it will be when the reassignments in progress are complete.
             let (brokers, mut partitions) = planner_input(snapshot, &placement);
             // Partitions without a leader are left out of the plan, so that they do not hold up the others.
             run.findings.extend(skip_offline(snapshot, goal, &mut partitions));
-            // A rebalance warns that it leaves the brokers empty that the balancer drains.
+            // A rebalance puts no replica on a broker that the balancer drains, and warns of that.
             run.findings.extend(drained(snapshot).filter(|_| goal == Goal::Rebalance));
             match plan::plan(&brokers, &partitions, goal) {
                 Ok(moves) => run.moves = moves,
@@ -148,14 +150,16 @@ impl<'a> Run<'a> {
 
     /// Adds these brokers to those that the balancer drains, and waits until they are empty.
     pub(super) async fn hand_over(&mut self, admin: &Admin, ids: &[NodeId]) -> Result<Status, Failure> {
-        // A poll that fails is repeated, so it is not recorded as something that the report lacks.
+        // A poll that fails is repeated, so this client does not list it among the failed reads of the report.
         let admin = &admin.unrecorded();
+        // `Stop` listens for stop signals, such as Ctrl-C.
         let mut stop = Stop::new()?;
         let status = tokio::select! {
             drained = super::balancer::drain(admin, ids) => drained.map(|()| Status::Done)?,
             () = stop.asked() => Status::Interrupted,
         };
-        // The balancer continues after an interruption, and the summary must say so.
+        // The balancer continues after an interruption, and the summary must say so, even if this command has made the
+        // moves itself.
         self.is_delegated |= status == Status::Interrupted;
         Ok(status)
     }
@@ -171,8 +175,8 @@ impl<'a> Run<'a> {
             return Ok(Status::Planned);
         }
 
-        // The moves can take hours, so the operator learns now what the plan lacks. Their own polls are repeated until
-        // they succeed, and leave no hole in the report.
+        // The moves can take hours, so the operator learns now which reads for the plan have failed (`unknowns`). The
+        // polls during the moves are repeated until they succeed, so their failures are not recorded.
         terminal::end_progress();
         // The empty list means that no failed read has been reported yet.
         warn_of_unknowns(&admin.unknowns(), &[]);
@@ -193,6 +197,7 @@ impl<'a> Run<'a> {
         // A rebalance ends with a preferred leader election in all partitions, and a drain only in those that it has
         // moved.
         let elects_all = self.goal == Goal::Rebalance;
+        // `Screen` shows the progress on the terminal.
         run::execute(admin, &Screen, &mut self.throttle, &self.moves, max_moves, elects_all).await.map_err(failure)
     }
 
@@ -201,7 +206,8 @@ impl<'a> Run<'a> {
         run::targets(&self.resumed, &self.moves)
     }
 
-    /// Cancels the reassignments that serve the goal. They become the `moves` of the report, back to where they began.
+    /// Cancels the reassignments in progress: all for a rebalance, and for a drain those that leave a drained broker.
+    /// They become the `moves` of the report, back to where they began.
     async fn cancel(&mut self, admin: &Admin) -> Result<Status, Failure> {
         let goal = self.goal;
         let (cancelled, others): (Vec<Move>, Vec<Move>) =

@@ -1,4 +1,7 @@
 //! `vltava cluster rebalance`.
+//!
+//! The balancer is the cluster's optional service that moves replicas without a command. A broker that it drains must
+//! stay empty, so a rebalance must not move replicas there.
 
 use clap::Args;
 use reassignment::plan::Goal;
@@ -23,13 +26,16 @@ pub(super) struct Rebalance {
 
 impl Rebalance {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        // The snapshot has the cluster's state for the plan. It lists no drained broker if the balancer's status cannot
+        // be read.
         let mut snapshot = moving::read(admin).await?;
         if !self.flags.dry_run && !self.flags.cancel {
-            // Without the balancer's status, the moves could fill a broker that it is draining.
+            // A run that moves replicas must not rely on that, so it reads the status again and fails without it.
             let balancer = reassignment::balancer::status_for_drain(admin).await?;
             // The list of brokers to drain has no effect while the balancer is off.
             snapshot.draining = if balancer.is_enabled { balancer.draining } else { Vec::new() };
         }
+        // This plans the moves, unless `--cancel` is set.
         let mut run = Run::new(&self.flags, Goal::Rebalance, &snapshot)?;
         // The cancellation covers all reassignments, so warn if some are the balancer's own.
         if self.flags.cancel
@@ -37,6 +43,8 @@ impl Rebalance {
         {
             terminal::warn(&warning);
         }
+        // `execute` rejects, cancels, only shows or performs the plan. The status says which, and selects the exit
+        // code.
         let status = run.execute(admin).await?;
         Ok(status.outcome(run.report(status)))
     }

@@ -66,6 +66,7 @@ impl Changes {
 }
 
 impl Alter {
+    /// Applies the same changes to each selected resource. One resource's failure does not stop the others.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let changes = self.changes.all();
         let mut names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
@@ -74,8 +75,10 @@ impl Alter {
             return Err(Failure::usage(format!("{} is changed twice: give each key only once", twice[0])));
         }
 
+        // `owner` holds the flags that select the resources, such as `--topic` and `--broker`.
         let resources = self.owner.resources();
         warn_of_unknown(&resources, &names);
+        // `can_ask` requires a terminal on all three standard streams, so a script is never prompted.
         if !self.yes && question::can_ask() {
             self.confirm_loss(admin, &resources, &changes).await?;
         }
@@ -114,11 +117,11 @@ impl Alter {
             for doubt in doubts {
                 terminal::warn(&doubt);
             }
-            // This warns if the keys ask for a table, and no table service runs.
+            // This warns if the keys enable the topic's Iceberg table, but no table service runs to write it.
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
         }
-        // If `vltava apply` or the operator manages a topic, its next run undoes the change, except for keys that it
-        // leaves alone.
+        // If `vltava apply` or the Kubernetes operator manages a topic, its next run undoes the change. The exceptions
+        // are the keys that `outlasts_runs` lists, such as the replication throttles.
         if !names.iter().all(|key| manifests::outlasts_runs(key)) {
             ownership::warn(admin, ownership::TOPIC, topics).await;
         }
@@ -156,7 +159,7 @@ impl Alter {
     }
 }
 
-/// Keys that are probably misspelt. The server decides: it may be newer.
+/// Warns of unknown keys that resemble a known one. It rejects none, because the server may be newer and know them.
 pub(super) fn warn_of_unknown(resources: &[ConfigResource], keys: &[&str]) {
     let scope = |kind| match kind {
         ConfigResourceKind::Topic => Some(Scope::Topic),

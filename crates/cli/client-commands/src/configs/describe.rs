@@ -30,9 +30,13 @@ pub(crate) struct Describe {
 }
 
 impl Describe {
+    /// Describes each topic, broker or other resource that the flags in `owner` name. The report gets both a table for
+    /// each and the field `resources` for `--json`.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let resources = self.owner.resources();
+        // A key that is probably misspelt only causes a warning, because the broker may be newer than this command.
         warn_of_unknown(&resources, &self.key.iter().map(String::as_str).collect::<Vec<_>>());
+        // Synonyms are a key's values from all of its sources, in order of precedence. Only the JSON shows them.
         let options = DescribeConfigs { synonyms: true, documentation: self.documentation };
         let mut report = Report::new();
         let mut documents = Vec::new();
@@ -50,6 +54,7 @@ impl Describe {
                         "kind": kind_name(resource.kind), "name": resource.name, "configs": configs,
                     }));
                 }
+                // The report lists the failure, and the other resources are still shown.
                 Err(error) => report.fail("settings of", title(&resource), &error),
             }
         }

@@ -63,6 +63,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
+    /// The resources that the flags name, as DescribeConfigs and IncrementalAlterConfigs take them.
     fn resources(&self) -> Vec<ConfigResource> {
         let named =
             |kind, names: &[String]| names.iter().map(move |name| ConfigResource::new(kind, name)).collect::<Vec<_>>();
@@ -71,6 +72,7 @@ impl Owner {
         let mut all = named(ConfigResourceKind::Topic, &self.topic);
         all.extend(numbered(ConfigResourceKind::Broker, &self.broker));
         if self.broker_defaults {
+            // This is the broker resource with an empty name, which stands for the defaults of all brokers.
             all.push(ConfigResource::brokers());
         }
         all.extend(numbered(ConfigResourceKind::BrokerLogger, &self.broker_logger));

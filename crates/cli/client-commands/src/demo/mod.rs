@@ -80,7 +80,8 @@ impl Demo {
         })
     }
 
-    /// A profile that was left current must not send example data to production.
+    /// The bootstrap servers. A cluster on another machine must be named with a flag, because a profile that was left
+    /// current must not send example data to production.
     fn servers(&self) -> Result<String, Failure> {
         let settings = self.connect.settings(&[])?;
         let servers = pairs::value(&settings.pairs, "bootstrap.servers");
@@ -98,8 +99,8 @@ impl Demo {
         Ok(servers.to_owned())
     }
 
-    /// Runs the demo until it fails or gets a stop signal, or removes it. `node` is the one that the demo has started,
-    /// if any.
+    /// Runs the demo until it fails or gets a stop signal, or removes it with `--remove`. `node` is the child process
+    /// that the demo has started, if no cluster was running at `servers`.
     async fn use_cluster(
         &self,
         servers: String,
@@ -119,6 +120,8 @@ impl Demo {
         }
 
         let (mut writer, topics, from_ms) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
+        // The readers are the members of the demo's consumer groups and of its share group. They run in tasks of their
+        // own.
         let mut readers = readers::Readers::start(&target.settings)?;
         page(&target, &topics, node.is_some()).print(self.connect.json)?;
 
@@ -130,7 +133,8 @@ impl Demo {
             outcome = &mut queries => outcome.map(|()| ExitCode::SUCCESS),
             failure = writer.keep_writing() => Err(failure),
             failure = readers.failed() => Err(failure),
-            // Without the node, the members could not leave their groups, so they are not stopped.
+            // `ended` never completes if the demo has started no node. Once the node is gone, the readers cannot leave
+            // their groups, so this returns without `readers.stop()`.
             () = OwnNode::ended(node) => {
                 drop(stop_queries);
                 stop.finish(queries).await;
@@ -142,12 +146,12 @@ impl Demo {
         if !queries.is_terminated() {
             stop.finish(queries).await;
         }
-        // A member that leaves frees its group at once, which `--remove` needs.
+        // Readers that leave make their groups empty at once. `--remove` can delete only empty groups.
         stop.finish(readers.stop()).await;
         outcome
     }
 
-    /// `addresses` are those of a node that the demo has started.
+    /// Connects to the cluster. `addresses` is the JSON that the demo's own node prints when it is ready, or else null.
     async fn target(&self, servers: String, addresses: &Value) -> Result<Target, Failure> {
         let mut settings = self.registry.settings(&self.connect, &[])?;
         pairs::set(&mut settings.pairs, "client.id", "vltava-demo");
@@ -159,6 +163,7 @@ impl Demo {
         // The result is not needed. This fails early if the cluster cannot be reached.
         admin.nodes().await?;
         let registry = schemas::registry(&settings).await?;
+        // `is_local` is true for port 9092 of this machine, which a node without a configuration file uses.
         let usual_console = connection::is_local(&settings).then_some(LOCAL_CONSOLE);
         let console_url = addresses["console_url"].as_str().or(usual_console).map(str::to_owned);
         Ok(Target {
@@ -233,6 +238,7 @@ async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, Option
     let encoders = schemas::register(target.registry.as_ref()).await?;
     let mut writer = Writer::new(&target.settings, &topics, encoders)?;
     let from_ms = are_new.then(|| runtime::Clock::system().now_ms() - writer::PAST_MS);
+    // This writes the past if `are_new`. Either way, each topic that the demo writes then has a record.
     writer.write_first(are_new).await?;
     Ok((writer, topics, from_ms))
 }
@@ -263,7 +269,7 @@ async fn remove(target: &Target) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// What there is, and what to look at.
+/// The text that the demo prints at its start: its topics, and commands to try.
 fn page(target: &Target, topics: &[&Topic], has_own_node: bool) -> Report {
     let mut table = Table::new(&["USE", "TOPIC", "RECORDS"]);
     let mut described = Vec::new();

@@ -12,16 +12,16 @@ use terminal::exit::Failure;
 
 use super::services::{self, Lake};
 
-/// Where a node without a file keeps its data.
+/// Where `vltava serve` keeps its data if it has no configuration file.
 const DATA: &str = "./vltava-data";
 const EXIT_CHECK: Duration = Duration::from_millis(500);
 
-/// The process, and the files of its table, which are removed after it has stopped.
+/// The process, and the temporary directory of the demo's table, which is removed when this value is dropped.
 pub(super) struct OwnNode(Child, #[expect(dead_code, reason = "it is kept for its drop")] Lake);
 
 impl OwnNode {
-    /// Starts a node if `servers` is one port of localhost, and nothing listens there. With `needs_data`, a new and
-    /// empty node is of no use.
+    /// Starts a node if `servers` is one port of localhost, and nothing listens there. `needs_data` is true for
+    /// `--remove`, which deletes the demo's topics. There are none without a data directory, so no node starts then.
     pub(super) async fn start_if_missing(servers: &str, needs_data: bool) -> Result<Option<OwnNode>, Failure> {
         let Some(port) = servers.strip_prefix("localhost:").filter(|port| port.parse::<u16>().is_ok()) else {
             return Ok(None);
@@ -34,8 +34,10 @@ impl OwnNode {
         terminal::note(&format!("no node is running on {servers}; starting one with its data in {DATA}"));
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--port", port, "--json", "--log", "warn", "--stop-on-eof"]);
+        // This names a temporary directory for the files of the demo's Iceberg table.
         let lake = Lake::new();
-        // A node that is started only for `--remove` needs no Connect worker and no table service.
+        // `node_keys` gives the settings that turn on the Connect worker and the service that writes the table. A node
+        // that is started only for `--remove` needs neither.
         if !needs_data {
             let keys = services::node_keys(port.parse().unwrap_or_default(), &lake);
             command.args(keys.iter().flat_map(|key| ["--set", key]));

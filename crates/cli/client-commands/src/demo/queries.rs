@@ -1,4 +1,4 @@
-//! Runs the standing query of each use in the demo's process, and writes its rows to its topic.
+//! Runs the demo's standing queries in its own process, and writes the rows of each to its topic.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub(super) struct Queries {
     running: watch::Sender<()>,
 }
 
-/// When a standing query runs: every `every_s` seconds, over the last `window_s`. It has no position to resume from
-/// yet.
+/// When a standing query runs: every `every_s` seconds, over the last `window_s`. `from_ms` is a time in its first
+/// step, and `None` starts at the present. It has no position to resume from yet.
 pub(super) fn schedule(standing: &Standing, from_ms: Option<i64>) -> Schedule {
     Schedule {
         every_ms: standing.every_s * 1_000,
@@ -92,6 +92,7 @@ impl Query {
             // Masks hide data from a caller, and the demo has none.
             let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
             let task = Task::Standing(self.text.to_owned(), self.schedule.clone());
+            // A background query would get only the CPU time that the rest of the machine leaves.
             let is_background = false;
             let mut run = Run::start(cluster, options.clone(), task, is_background).map_err(Failure::new)?;
             let outcome = tokio::select! {
@@ -109,7 +110,8 @@ impl Query {
         }
     }
 
-    /// Returns `Ok` when the query must be started again.
+    /// Writes the rows of the running query to its topic. Returns `Ok` when the query must be started again: the run
+    /// has ended, its input was deleted, or a partition or the Schema Registry is unavailable.
     async fn write_rows(&mut self, run: &mut Run) -> Result<(), Failure> {
         let mut columns = Vec::new();
         let mut rows = Vec::new();
@@ -121,13 +123,16 @@ impl Query {
                 // advances, so that a restart resumes after them.
                 Ok(Some(Event::Step(step))) => {
                     for values in rows.drain(..) {
+                        // `Output` is the row as a record. Without a `_timestamp` column, its time is the last
+                        // millisecond before `end_ms`, the end of the window.
                         self.send(Output::of(&columns, &values, step.position.end_ms).map_err(Failure::new)?).await?;
                     }
                     self.schedule.position = Some(step.position);
                 }
+                // The other events, such as progress and warnings, add nothing to the topic.
                 Ok(Some(_)) => {}
-                // A laptop that has slept for a day wakes up behind the topics' retention, so the query forgets its
-                // position.
+                // Retention has deleted the input at the query's position, as after a laptop has slept for a day. The
+                // query restarts at the present.
                 Err(error) if error.kind == ErrorKind::Deleted => {
                     self.schedule = Schedule { from_ms: None, position: None, ..self.schedule };
                     return Ok(());

@@ -41,7 +41,7 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// Starts the consumers of `CONSUMERS`, and one share consumer that works on the queue.
+    /// Starts the consumers of `CONSUMERS`, and one share consumer for `QUEUE`, the topic of payments to review.
     pub(super) fn start(settings: &Settings) -> Result<Readers, Failure> {
         let (running, stopped) = watch::channel(());
         let mut tasks = JoinSet::new();
@@ -103,7 +103,7 @@ async fn consume(mut consumer: Consumer, pause: Duration, mut stopped: watch::Re
     Ok(consumer.close().await?)
 }
 
-/// Accepts each payment, except those of an unknown card. The broker makes these dead letters.
+/// Accepts each payment, but rejects those of an unknown card, which the broker then copies to the dead letter topic.
 async fn review(mut worker: ShareConsumer, mut stopped: watch::Receiver<()>) -> Result<(), Failure> {
     loop {
         let records = tokio::select! {

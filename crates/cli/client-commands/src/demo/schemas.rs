@@ -19,6 +19,7 @@ pub(super) async fn registry(settings: &Settings) -> Result<Option<Client>, Fail
         return Ok(Some(named));
     }
     // This client has the usual timeout, which a registry that first loads its topic may need.
+    // Without a named registry, `required` returns the local one, and fails if the cluster is not the local one.
     let Ok(local) = connection::required(settings) else { return Ok(None) };
     // The list is only a probe: it has all subjects that are not soft-deleted.
     Ok(local.subjects(None, false).await.is_ok().then_some(local))
@@ -40,8 +41,8 @@ pub(super) async fn register(registry: Option<&Client>) -> Result<Encoders, Fail
     Ok(encoders)
 }
 
-/// Soft-deletes the demo's versions, except those of the `foreign` topics. Returns their subjects.
-/// The `foreign` topics have one of the demo's names, but were not created by it.
+/// Soft-deletes the subject versions that hold the demo's schemas, and returns their subjects. It skips the `foreign`
+/// topics, which have the name of a demo topic but were not created by the demo.
 pub(super) async fn remove(registry: Option<&Client>, foreign: &[String]) -> Result<Vec<String>, Failure> {
     let mut subjects = Vec::new();
     let Some(registry) = registry else { return Ok(subjects) };
@@ -49,8 +50,10 @@ pub(super) async fn remove(registry: Option<&Client>, foreign: &[String]) -> Res
     for topic in uses::topics().filter(|topic| foreign.iter().all(|name| name != topic.name)) {
         let Some((schema_type, text)) = topic.schema else { continue };
         let subject = format!("{}-value", topic.name);
+        // The lookup compares the schema as it is, without normalizing it first.
         let normalize = false;
         let version = match registry.lookup(&subject, &Definition::new(schema_type, text), normalize).await {
+            // The subject does not exist, or it does not have the demo's schema.
             Err(Error::Registry { status: 404, .. }) => continue,
             found => found?.version,
         };

@@ -7,12 +7,12 @@ use runtime::Disk;
 use terminal::exit::Failure;
 use vltava_client::Admin;
 
-/// The topic that the table service copies.
+/// The topic that the table service copies into an Iceberg table.
 const TABLE_TOPIC: &str = "analytics-sales";
 /// The worker's group, and how the names of its topics start.
 const WORKER: &str = "vltava-demo-connect";
 const WORKER_TOPICS: [&str; 3] = ["config", "offset", "status"];
-/// The usual ports of a node, of a worker and of the table service.
+/// The usual ports of a node, of a worker and of the table service, in this order.
 const PORTS: [i32; 3] = [9092, 8083, 8181];
 
 /// Deletes the worker's topics with its connectors, and its group. Returns whether it had topics.
@@ -47,16 +47,17 @@ impl Drop for Lake {
     }
 }
 
-/// The keys of a node with this client port. They change nothing that a later `vltava serve` would have to know.
+/// The `KEY=VALUE` settings that turn on the worker and the table service in a node with this client port. They apply
+/// to this run only, so a later `vltava serve` on the same data does not need them.
 pub(super) fn node_keys(port: u16, lake: &Lake) -> Vec<String> {
-    // As the node's other services do, these keep their distance from its port. The system chooses for a taken one.
+    // Each service keeps its usual distance from the node's port. If its own is taken, port 0 lets the system choose.
     let listener = |usual: i32| {
-        // Port 0 is what lets the system choose.
         let wanted = u16::try_from(usual - PORTS[0] + i32::from(port)).unwrap_or(0);
         format!("localhost:{}", if TcpListener::bind(("localhost", wanted)).is_ok() { wanted } else { 0 })
     };
 
     let mut keys = Vec::new();
+    // The worker runs the demo's SQL queries as connectors (`start_connector`), so it needs both features.
     if cfg!(all(feature = "connect", feature = "sql")) {
         keys.push(format!("vltava.connect.listener={}", listener(PORTS[1])));
         keys.push(format!("vltava.connect.group.id={WORKER}"));
@@ -72,12 +73,14 @@ pub(super) fn node_keys(port: u16, lake: &Lake) -> Vec<String> {
 }
 
 /// Runs the query for a topic as a connector. Its offsets are reset each time, because its input may have expired since.
+/// `url` is the worker's. `from_ms` is a time in the query's first step, and `None` starts near the present.
 #[cfg(feature = "sql")]
 pub(super) async fn start_connector(
     url: &str,
     topic: &super::uses::Topic,
     from_ms: Option<i64>,
 ) -> Result<(), manifests::Problem> {
+    // Only a topic of this kind has a query: it holds the results of a standing query, which runs at intervals.
     let super::uses::Kind::Results(standing) = topic.kind else { return Ok(()) };
     let schedule = super::queries::schedule(standing, from_ms);
     let config = topic_sql::connector::config(standing.text, &schedule, &topic_sql::Options::default(), topic.name);

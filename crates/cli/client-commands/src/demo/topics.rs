@@ -19,8 +19,8 @@ pub(super) struct Found {
     pub(super) foreign: Vec<String>,
 }
 
-/// Sorts the topics with the demo's names into its own and foreign ones. `MARK` is a config key and a value that no
-/// user would choose.
+/// Sorts the topics with the demo's names, which `uses::topics` lists, into its own and foreign ones. `MARK` is a
+/// config key and a value that no user would choose.
 pub(super) async fn find(admin: &Admin) -> Result<Found, Failure> {
     let mut listed = admin.list_topics().await?;
     listed.retain(|listing| uses::topics().any(|topic| topic.name == listing.name));
@@ -67,6 +67,7 @@ fn definition(topic: &Topic) -> NewTopic {
         Kind::Events => new.config("retention.ms", "86400000"),
         #[cfg(feature = "sql")]
         Kind::Results(_) => new.config("retention.ms", "86400000"),
+        // Share groups may write dead letters only to a topic with this setting.
         Kind::DeadLetters => {
             new.config("retention.ms", "86400000").config("errors.deadletterqueue.group.enable", "true")
         }

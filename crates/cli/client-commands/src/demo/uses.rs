@@ -10,6 +10,7 @@ use topic_sql::demo::{self, Standing};
 
 use super::generator::Generator;
 
+/// The topic of payments to review, which the demo's workers consume as a queue.
 pub(super) const QUEUE: &str = "fraud-reviews";
 pub(super) const DEAD_LETTERS: &str = "dlq.fraud-reviews";
 /// The queue's workers reject the payments of this card.
@@ -18,6 +19,8 @@ pub(super) const UNKNOWN_CARD: &str = "9999";
 pub(super) struct Use {
     pub(super) name: &'static str,
     pub(super) topics: &'static [Topic],
+    /// Produces the records of one tick, of which a second has five. In it, `send` takes a topic, a key and a value,
+    /// `every(n)` is true in every n-th tick, starting with the first, and `below(n)` and `pick` choose at random.
     pub(super) generate: fn(&mut Generator),
 }
 
@@ -147,7 +150,7 @@ pub(super) fn topics() -> impl Iterator<Item = &'static Topic> {
     USES.iter().flat_map(|case| case.topics)
 }
 
-/// Two log lines in each tick, of which 5% are errors and 10% warnings. A second has five ticks.
+/// Two log lines in each tick, of which 5% are errors and 10% warnings.
 fn logs(data: &mut Generator) {
     let frontend = data.pick(&["web", "mobile", "admin", "cdn", "kiosk"]);
     let backend = data.pick(&["cart", "billing", "search", "mail"]);
@@ -209,7 +212,7 @@ fn activity(data: &mut Generator) {
     }
 }
 
-/// Every ten seconds, a card that has just paid at home withdraws cash abroad.
+/// Every ten seconds, a card that has just paid at home withdraws cash abroad, which the fraud query detects.
 fn fraud(data: &mut Generator) {
     const CARDS: [(&str, &str); 4] = [("4001", "Ada"), ("4002", "Bela"), ("4003", "Cyril"), ("4004", "Dana")];
 
@@ -228,12 +231,14 @@ fn fraud(data: &mut Generator) {
     let payment = json!({ "country": "CZ", "cents": cents }).to_string();
     data.send("fraud-payments", card, payment.clone());
 
-    // Once a minute, the queue gets a payment that its workers reject, which becomes a dead letter.
+    // The queue gets the payments above 10,000 cents. Once a minute, it instead gets one that its workers reject,
+    // which becomes a dead letter.
     if data.every(300) {
         data.send(QUEUE, UNKNOWN_CARD, payment);
     } else if cents > 10_000 {
         data.send(QUEUE, card, payment);
     }
+    // There is a withdrawal every five seconds, and every second one is abroad.
     if data.every(25) {
         let country = if data.every(50) { data.pick(&["AU", "BR", "CA"]) } else { "CZ" };
         data.send("fraud-withdrawals", card, json!({ "country": country, "cents": 5_000 }).to_string());

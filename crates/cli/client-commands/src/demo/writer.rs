@@ -11,6 +11,7 @@ use super::generator::Generator;
 use super::schemas::Encoders;
 use super::uses::Topic;
 
+/// The interval between two ticks. A tick is one round of generated records.
 const TICK_MS: i64 = 200;
 /// New topics get the records of the last minute, so that windows and searches have input at once.
 pub(super) const PAST_MS: i64 = 60_000;
@@ -21,6 +22,7 @@ pub(super) struct Writer {
     producer: Producer,
     generator: Generator,
     topics: Vec<&'static str>,
+    /// The encoder of each topic that has a schema. The other topics get the JSON text.
     encoders: Encoders,
 }
 
@@ -35,7 +37,7 @@ impl Writer {
         })
     }
 
-    /// After this, every topic that the demo writes has a record.
+    /// Writes one tick, or with `with_past` the last minute. After this, every topic that the demo writes has a record.
     pub(super) async fn write_first(&mut self, with_past: bool) -> Result<(), Failure> {
         self.write(if with_past { PAST_MS / TICK_MS } else { 1 }).await
     }
@@ -65,6 +67,8 @@ impl Writer {
         let now_ms = Clock::system().now_ms();
         let mut deliveries = Vec::new();
         for time_ms in (0..ticks).rev().map(|age| now_ms - age * TICK_MS) {
+            // The generator makes records for all demo topics, but those with schemas are left out if no Schema
+            // Registry is known.
             for record in self.generator.tick(time_ms).into_iter().filter(|record| self.topics.contains(&record.topic))
             {
                 let mut value = Vec::new();

@@ -26,12 +26,14 @@ pub(crate) struct Row {
     pub(crate) group: Option<String>,
     pub(crate) partition: TopicPartition,
     pub(crate) offset: i64,
-    /// Whether the row may also be one without a group, whose offset has a thousands separator.
+    /// Whether the row may also be one without a group, whose offset has a thousands separator: `orders,0,1,234` also
+    /// reads as the group `orders` and the topic `0`. If the row is not used, the warning then gives `SPLIT_OFFSET`.
     pub(crate) may_be_split: bool,
 }
 
-/// The rows of a file.
+/// Parses the rows of a file. The first invalid row fails the whole file, with its line number and its start.
 pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
+    // A line that is not UTF-8 is read as Latin-1.
     let text = decode(bytes).map_err(|error| error.to_string())?;
     let mut reader = Reader::new(&text);
     let mut rows = Vec::new();
@@ -41,7 +43,8 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
         let start = reader.fields.rest;
         let text = start.split(['\n', '\r']).next().unwrap_or_default();
         let may_be_split = has_split_offset(text);
-        // Words an error of this row, with the probable cause if the row looks like a common mistake.
+        // Formats an error of this row, with the probable cause if the row looks like a common mistake. `has_comment`
+        // looks for a `#` after a space or a tab.
         let row_error = |reason: &str| {
             let reason = match () {
                 () if may_be_split => SPLIT_OFFSET,
@@ -135,10 +138,12 @@ impl<'a> Reader<'a> {
     /// The delimiter is the one that a line `sep=` names, or else the one that the first row uses.
     fn new(text: &'a str) -> Reader<'a> {
         let first = text.split(['\n', '\r']).find(|line| !line.trim().is_empty()).unwrap_or_default();
+        // A `sep=` line counts only at the very start of the text, and is then skipped.
         let named = csv::named_delimiter(first).filter(|_| text.starts_with(first));
         // A row has at least three fields, and so two delimiters.
         let used = [',', ';', '\t', '|'].into_iter().find(|delimiter| csv::count_delimiters(first, *delimiter) >= 2);
         let rest = if named.is_some() { &text[first.len()..] } else { text };
+        // `trims` drops the white space around unquoted fields.
         Reader { fields: Splitter { rest, delimiter: named.or(used).unwrap_or(','), trims: true }, line: 1 }
     }
 
@@ -154,6 +159,7 @@ impl<'a> Reader<'a> {
             } else if !field.is_empty() {
                 return Err("the row has more than four fields");
             }
+            // `has_more` consumes the delimiter or the line end after the field.
             if !self.fields.has_more()? {
                 self.line += 1;
                 return Ok(fields);

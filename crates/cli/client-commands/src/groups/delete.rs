@@ -25,6 +25,8 @@ impl Delete {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
         let mut groups = Vec::new();
+        // `groups` is empty only with `--all-groups`. This then lists all groups, and records each broker that does not
+        // respond as a failure in `report`.
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         for (id, outcome) in admin.delete_groups(names).await {
             match outcome {
@@ -33,6 +35,7 @@ impl Delete {
                     groups.push(json!({ "id": id, "deleted": true }));
                 }
                 // The brokers reject the deletion of a group whose offsets a mirror copies from another cluster.
+                // `refuse` records a failure as `fail` does, but with this message instead of the broker's error.
                 Err(error) if error.code() == Some(types::ErrorCode::PolicyViolation) => {
                     let message = "a mirror would copy it again: reset its offsets instead, or first run `vltava mirrors \
                                    alter MIRROR --config groups.exclude+=GROUP`";

@@ -24,8 +24,11 @@ pub(crate) struct DeleteOffsets {
 }
 
 impl DeleteOffsets {
+    /// Deletes the offsets. A topic or a partition that fails is listed in the report, and does not stop the others.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
+        // `partitions_of` expands each topic without a list to all its partitions, and sorts the result. The closure
+        // reports a topic that cannot be described.
         let partitions =
             partitions_of(admin, &self.topics, &mut |topic, error| report.fail("topic", topic, &error)).await;
         let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET"]);
@@ -46,6 +49,7 @@ impl DeleteOffsets {
                 }
             }
         }
+        // The text output has the table, or the sentence if the table is empty. The JSON output has `rows`.
         report.table(&table, "nothing was deleted");
         report.set("deleted", Value::Array(rows));
         Ok(report)

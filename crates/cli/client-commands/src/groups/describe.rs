@@ -40,6 +40,7 @@ impl Describe {
         let repeating = rebalances::repeating(admin, &Vec::from_iter(groups.values().flatten())).await;
 
         for (id, outcome) in groups {
+            // `positions` reads the committed offset, the end offset and the lag of each of the group's partitions.
             let described = match outcome {
                 Ok(group) => positions(admin, &group).await.map(|lags| (group, lags)),
                 Err(error) => Err(error),
@@ -72,6 +73,7 @@ impl Describe {
     }
 
     /// Adds a group's heading, its table, and a line for each partition whose committed offset is outside the log.
+    /// `lags` has the group's progress in each partition, or the error of reading it. `total` is the sum of the lags.
     fn add_to_report(
         &self,
         report: &mut Report,
@@ -79,6 +81,8 @@ impl Describe {
         lags: &Each<TopicPartition, Position>,
         total: &Total,
     ) {
+        // A classic group has neither epoch. In the others, the epochs differ until the coordinator has computed the
+        // target assignment for the latest group epoch. `dash` prints `-` for a missing value.
         let epochs = match (group.epoch, group.assignment_epoch) {
             (Some(epoch), Some(assignment_epoch)) if epoch == assignment_epoch => format!(", epoch {epoch}"),
             (Some(epoch), assignment_epoch) => format!(", epoch {epoch}, assignment epoch {}", dash(assignment_epoch)),
@@ -98,11 +102,13 @@ impl Describe {
             false if group.kind == GroupKind::Share => report.table(&share_offsets(group, lags), "no offsets"),
             false => report.table(&offsets(group, lags), "no offsets"),
         }
+        // The note names the partitions whose lag is unknown, and so is missing from the total.
         if let Some(note) = total.note() {
             report.line(note);
         }
         for (key, lag) in lags {
             match lag {
+                // `deleted` is the distance from the committed offset up to the log start offset.
                 Ok(position) if position.deleted > 0 => {
                     let offsets = counted(position.deleted as usize, "offset");
                     report.line(format!(
@@ -125,6 +131,8 @@ impl Describe {
     }
 }
 
+/// The table of a share group's offsets. Its `committed` offset is the start offset, and several members can have one
+/// partition. A partition with an error is left out, because `add_to_report` reports it.
 fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Position>) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "LAG-SECONDS", "MEMBERS"]);
     for (key, position) in positions {
@@ -142,6 +150,7 @@ fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Posi
     table
 }
 
+/// The table of the other groups' offsets, with the member that owns each partition. It also leaves out errors.
 fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> Table {
     let mut table =
         Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG-SECONDS", "MEMBER", "HOST", "CLIENT"]);
@@ -207,6 +216,8 @@ fn by_topic(partitions: &[TopicPartition]) -> String {
     text
 }
 
+/// A group as JSON. `lag` is computed as in Kafka's tools, whereas `lag_records` counts only the records that are still
+/// in the log. `upgraded` says whether a member of a consumer group uses the protocol of KIP-848.
 fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, total: &Total) -> Value {
     let offset = |(key, lag): (&TopicPartition, &Result<Position, AdminError>)| {
         let lag = lag.as_ref().ok()?;

@@ -12,7 +12,7 @@ use vltava_client::{
     Admin, AdminError, CommittedOffset, Each, GroupDescription, GroupKind, IsolationLevel, ListedOffset, OffsetSpec,
 };
 
-/// The most records that are fetched for one group.
+/// The most partitions of one group in which the oldest unread record is looked up for its time.
 const MAX_SEARCHES: usize = 1_000;
 
 /// The progress of a group in one partition.
@@ -41,13 +41,15 @@ impl Position {
 }
 
 /// The group's position and lag in each partition for which it has an offset or an assignment.
+/// A partition that could not be read has its error instead.
 pub(super) async fn positions(
     admin: &Admin,
     group: &GroupDescription,
 ) -> Result<Each<TopicPartition, Position>, AdminError> {
     let is_share = group.kind == GroupKind::Share;
     let mut positions = if is_share { of_share_group(admin, group).await? } else { of_consumers(admin, group).await? };
-    // Skip the partitions without an end offset, because the request would only wait for their leaders again.
+    // A partition has no end offset if that lookup has failed. Skip it, because this lookup would wait for the same
+    // leader.
     let reachable =
         positions.iter().filter(|(_, outcome)| outcome.as_ref().is_ok_and(|position| position.end.is_some()));
     let starts = list(admin, reachable.map(|(key, _)| key), OffsetSpec::Earliest).await;
@@ -58,12 +60,14 @@ pub(super) async fn positions(
         let Some((start, end)) = offset(&starts, key).zip(position.end) else { continue };
         let committed = position.committed.as_ref().map(|committed| committed.offset);
         position.deleted = committed.map_or(0, |committed| start.saturating_sub(committed).max(0));
+        // Without a committed offset, an assigned partition counts from the log start, and any other gets `None`.
         let lag = Lag::new(committed, position.member.is_some(), start..end);
         // A share group may have finished records after its start offset, so the broker's count limits the lag.
         position.lag = if is_share { lag.zip(position.kafka_lag).map(|(lag, left)| lag.at_most(left)) } else { lag };
         lags.extend(position.lag.as_mut().map(|lag| (key, lag)));
     }
-    // This fills in the time of each lag. Its error means no Read on a topic, whose times then stay unknown.
+    // `measure` reads the oldest unread record of each partition to fill in the time of its lag. It takes one list of
+    // lags per group. Its error means that the caller lacks Read on a topic, whose times then stay unknown.
     let _ = lag::measure(admin, vec![lags], MAX_SEARCHES, Clock::system().now_ms()).await;
     Ok(positions)
 }

@@ -73,6 +73,8 @@ impl Kind {
 }
 
 impl List {
+    /// Lists the groups of all brokers. The report gets both a table and the field `groups` for `--json`. It also names
+    /// the brokers that did not list their groups, which makes the command fail.
     pub(crate) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
         let filter = GroupFilter {
             // The names of the variants are Kafka's.
@@ -86,7 +88,8 @@ impl List {
         crate::hidden::note(admin, security::ResourceType::Group).await;
 
         let mut report = Report::new();
-        // `None` if the columns with the members and the lag are not wanted.
+        // The timeout for reading the members and the lag, or `None` if they are not shown. They are shown with
+        // `--long`, and by default for text on a terminal, but not for JSON.
         let timeout = self.detail.timeout(admin, as_json);
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];
         let mut progress = BTreeMap::new();
@@ -95,10 +98,12 @@ impl List {
             let ids = listed.found.iter().map(|group| group.group_id.clone()).collect();
             progress = read_progress(&admin.within(timeout), ids).await;
 
-            // A dash also stands for a group without offsets, so the groups that could not be read are reported.
+            // The table shows an unknown value as a dash. A group without offsets has dashes too, so the groups that
+            // could not be read are reported.
             let unread = listed.found.len() - progress.values().filter(|progress| progress.is_read).count();
             if unread > 0 {
                 let message = "the lag could not be read; `vltava groups describe GROUP` shows why";
+                // `refuse` records a failure that has no error code from a broker. The table is still printed.
                 report.refuse("groups", format_args!("({unread} of {})", listed.found.len()), message);
             }
         }
@@ -120,10 +125,14 @@ impl List {
                 }
                 document["keeps_rebalancing"] = repeats.map(|repeat| repeat.to_json()).into();
                 let lag = lag.as_ref();
+                // A partial lag lacks some partitions, so it is a lower bound.
                 let text = lag.map(|lag| format!("{}{}", if lag.is_partial() { "≥" } else { "" }, lag.records));
+                // This is the longest wait of an unread record in any partition.
                 let seconds = lag.and_then(|lag| lag.seconds);
                 cells.extend([dash(members), dash(text), dash(seconds)]);
 
+                // In JSON, `lag` is the lag as Kafka's tools compute it, which needs committed offsets. `lag_records`
+                // counts the records that are still in the log, as the table does.
                 document["members"] = members.into();
                 document["lag"] = lag.map(|lag| lag.kafka_lag).into();
                 document["lag_is_partial"] = lag.map(|lag| lag.is_kafka_lag_partial).into();
@@ -191,6 +200,7 @@ async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Prog
         if result.as_ref().err().is_none_or(is_final)
             && let Some(progress) = all.get_mut(&id)
         {
+            // The lag is `None` after a denial, and for a group with neither offsets nor an assignment.
             progress.lag = result.ok().flatten();
             progress.is_read = true;
             deadline = Instant::now() + admin.timeout();

@@ -45,6 +45,7 @@ impl Groups {
         // A destructive command prints which cluster the current profile has chosen.
         connect.is_destructive = matches!(verb, Verb::Delete(_) | Verb::ResetOffsets(_) | Verb::DeleteOffsets(_));
         match verb {
+            // Only `list` needs to know of `--json`, which affects whether it reads the members and the lag.
             Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
             Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin).await),
             Verb::Delete(verb) => connect.run(async |admin| verb.run(&admin).await),
@@ -80,6 +81,7 @@ async fn is_share_group(admin: &Admin, group: &str) -> Result<bool, AdminError> 
 }
 
 /// The partitions that `TOPIC` and `TOPIC:PARTITION,…` name; a topic that cannot be described goes to `fail`.
+/// In `topics`, `None` stands for all partitions of the topic. Listed partitions are not checked for existence.
 pub async fn partitions_of(
     admin: &Admin,
     topics: &[(String, Option<Vec<i32>>)],

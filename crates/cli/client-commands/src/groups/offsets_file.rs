@@ -54,7 +54,7 @@ impl OffsetsFile {
     /// Warns of the rows that have no effect on these groups. Fails if the file has rows and none is used.
     pub fn check_use(&self, groups: &[String]) -> Result<(), Failure> {
         // The reason for each unused row, by its line. First come the rows that a later one for the same partition
-        // overrides.
+        // overrides with a different offset.
         let mut unused: BTreeMap<usize, String> = BTreeMap::new();
         for group in groups {
             let mut last: BTreeMap<&TopicPartition, &Row> = BTreeMap::new();
@@ -73,9 +73,11 @@ impl OffsetsFile {
                 is_used = true;
                 continue;
             };
+            // The name comes from the file, so `excerpt` shortens it and `visible` escapes its control characters.
             let reason = format!("it is for the group '{}'", terminal::visible(&excerpt(group)));
             for row in rows {
                 // A thousands separator in the offset adds a field, so that the row's topic is taken for a group.
+                // `may_be_split` marks a row that can be read that way.
                 unused.insert(row.line, if row.may_be_split { csv::SPLIT_OFFSET.to_owned() } else { reason.clone() });
             }
         }

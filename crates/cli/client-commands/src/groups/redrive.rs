@@ -1,4 +1,6 @@
 //! `vltava groups redrive GROUP`: the flags and the output of a redrive. The crate `redrive` does the work.
+//!
+//! A *dead letter* is a record in the dead letter topic that points to a record which the share group gave up on.
 
 use std::process::ExitCode;
 
@@ -83,11 +85,13 @@ impl Redrive {
 
 /// Runs the redrive, which sends the records of a share group's dead letters back to their original partitions.
 async fn send(connect: &Connect, options: &Options) -> Result<Outcome, Failure> {
+    // The empty list adds no overrides to the user's client settings.
     let mut settings = connect.settings(&[])?;
     // Whatever the user's settings say, a redrive writes with `acks=all` and without transactions.
     set(&mut settings.pairs, "acks", "all");
     set(&mut settings.pairs, "transactional.id", "");
-    // Raise the producer's size limits, so that the topic's own limit decides whether a record fits.
+    // Unless the user has set them, the producer's size limits are raised, so that the topic's own limit decides
+    // whether a record fits.
     for key in ["max.request.size", "buffer.memory"] {
         default(&mut settings.pairs, key, &MAX_RECORD_BYTES.to_string());
     }
@@ -117,19 +121,24 @@ fn text(error: &Error) -> String {
 
 /// The report of a run. Each of `outcome.stops` is a partition of the dead letter topic in which the run could not
 /// continue.
+/// Unless `is_executed`, `outcome.sent` counts the records that would be sent.
 fn summarize(outcome: Outcome, is_executed: bool) -> Report {
     let mut report = Report::new();
     for Stop { partition, offset, error } in outcome.stops {
         let mut message = failure(&error).to_string();
+        // `offset` is that of the dead letter. It is `None` if the stop is a failure to store the run's progress.
         if let Some(offset) = offset.filter(|_| error.is_denial()) {
-            // `--skip` is not suggested, because skipping would drop a job that can be sent after the grant.
+            // An ACL is missing. `--skip` is not suggested, because it would drop a record that can be sent after the
+            // grant.
             message = format!("stopped at offset {offset}: {message}");
         } else if let Some(offset) = offset {
+            // `is_missing` means that the original record cannot be restored, or that its topic rejects it.
             let all = if error.is_missing() { ", and --skip-missing without all that cannot be restored" } else { "" };
             let number = partition.partition;
             message =
                 format!("stopped at offset {offset}: {message}; --skip {number}:{offset} continues without it{all}");
         }
+        // `refuse` records a failure, which makes the exit code 1.
         report.refuse("partition", partition, Failure::new(message));
     }
 
@@ -151,6 +160,7 @@ fn summarize(outcome: Outcome, is_executed: bool) -> Report {
         report.line(format!("{} skipped", counted(outcome.skipped, "dead letter")));
     }
 
+    // These are the fields of the JSON output.
     report.set("partitions", Value::Array(rows));
     report.set("records", total);
     report.set("skipped", outcome.skipped);

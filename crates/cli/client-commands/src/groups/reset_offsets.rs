@@ -120,6 +120,7 @@ struct Row {
 }
 
 impl ResetOffsets {
+    /// Resets the named group, or all groups with `--all-groups`, and reports the new offsets.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let time_ms = self.checked_time()?;
         let mut report = Report::new();
@@ -129,10 +130,13 @@ impl ResetOffsets {
 
         match &self.group {
             Some(group) => {
+                // `check_use` warns of rows that are for other groups or that a later row overrides. It fails if the
+                // file has rows and none is used.
                 file.map_or(Ok(()), |file| file.check_use(std::slice::from_ref(group)))?;
                 // This must be read before the reset, which would create the group.
                 let is_new = is_unknown(admin, group).await;
                 rows = self.reset(admin, group, file, &mut report).await?;
+                // Without any offset to set, the reset creates no group.
                 self.note_new_group(&mut report, group, is_new && !rows.is_empty());
             }
             None if file.is_some_and(OffsetsFile::has_rows_without_group) => {
@@ -141,11 +145,13 @@ impl ResetOffsets {
                 ));
             }
             None => {
+                // Without names, this lists all groups, and adds the brokers that do not respond to the report.
                 let groups = named_or_all(admin, &[], &mut report).await?;
                 file.map_or(Ok(()), |file| file.check_use(&groups))?;
                 for group in groups {
                     match self.reset(admin, &group, file, &mut report).await {
                         Ok(reset) => rows.extend(reset),
+                        // One group's failure is recorded, and the other groups are still reset.
                         Err(failure) => report.refuse("group", group, failure),
                     }
                 }
@@ -166,7 +172,8 @@ impl ResetOffsets {
         Ok(report)
     }
 
-    /// The target, if it is a time. One in the future is usually a local time, and would skip all unread records.
+    /// The target, if it is a time. With `--execute`, one more than a minute in the future is an error: it is usually a
+    /// local time, and would skip all unread records.
     fn checked_time(&self) -> Result<Option<i64>, Failure> {
         let now_ms = Clock::system().now_ms();
         let Some(OffsetTarget::Timestamp(time_ms)) = self.target.shared(now_ms) else { return Ok(None) };
@@ -232,6 +239,7 @@ impl ResetOffsets {
             let group = |row: &Row| self.all_groups.then(|| row.group.clone());
             let line = |row: &Row| csv::line(group(row).as_deref(), &row.key, row.planned.offset);
             for row in rows.iter() {
+                // `terminal::name` escapes the line on a terminal, and leaves it unchanged for a script.
                 report.data(terminal::name(&line(row)));
             }
         } else {
@@ -267,7 +275,7 @@ impl ResetOffsets {
     fn table(&self, rows: &[Row]) -> Table {
         // The current offset comes last, because scripts read the other columns by their position.
         const COLUMNS: [&str; 6] = ["GROUP", "TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR", "CURRENT OFFSET"];
-        // A group that was named need not be named again.
+        // The GROUP column is shown only with `--all-groups`.
         let first = usize::from(!self.all_groups);
         // Only a preview has the current offset. "ASKED FOR" is the requested offset, if it was out of range and was
         // clamped.

@@ -18,10 +18,10 @@ use crate::topics::question;
 /// The exit code of a dry run that has found differences.
 const DIFFERS: u8 = 3;
 const MIN_RATE: u64 = 1024;
-/// How often a run plans, if a killed run's last requests or a lagging broker make a plan outdated.
+/// The maximum number of plans in a run. A killed run's last requests or a lagging broker can make a plan outdated.
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
-/// A run ends when the brokers report its changes. It checks this often, and doubles the delay each time.
+/// How many times a run checks whether the brokers report its changes. The delay doubles after each check.
 const MAX_CHECKS: u32 = 9;
 const CHECK_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(20), Duration::from_secs(6));
 
@@ -110,7 +110,9 @@ impl Apply {
     /// Reads the files, and builds the request for the planner. A document is one resource in them, and its object is
     /// the topic, user or connector that it describes.
     fn request(&self) -> Result<Request, Failure> {
+        // In a dry run, a password that cannot be read is no error.
         let input = Input::new(self.dry_run);
+        // With an owner, an empty file is an error unless `--allow-empty` is given, because it would remove objects.
         let loaded = files::load(input, &self.file, &self.labels, self.owner.is_some(), self.allow_empty)?;
         // `skipped` are resources of other kinds, and `deselected` are documents whose label names another cluster.
         for (origin, resource) in &loaded.skipped {
@@ -147,12 +149,13 @@ impl Apply {
         })
     }
 
-    /// Plans, shows, confirms and executes. It plans again, up to `MAX_ATTEMPTS` times in all, while the plan is
-    /// outdated.
+    /// Plans, shows, confirms and executes. A plan has one step for each topic, user or connector. While the plan is
+    /// outdated (see `is_outdated`), this plans again, up to `MAX_ATTEMPTS` times in all.
     async fn apply(&self, cluster: &mut Cluster, request: Request) -> Result<ExitCode, Failure> {
         let mut attempt = 0;
         // Whether an earlier attempt may have changed something.
         let mut has_started = false;
+        // The risky changes that the user has accepted, so that a later attempt does not ask about them again.
         let mut confirmed = Vec::new();
         loop {
             attempt += 1;
@@ -163,18 +166,23 @@ impl Apply {
                 continue;
             }
 
+            // `show::plan` prints the plan at once, or with `--json` returns it in the report. `show::end` prints the
+            // problems or the summary, and fails the command for `Failed` and `Rejected`. The latter tells the user
+            // that nothing was changed.
             let report = show::plan(cluster.admin(), &plan, self.connect.json).await?;
             if plan.has_problems() {
                 let outcome = if has_started { Outcome::Failed } else { Outcome::Rejected };
                 return show::end(report, &plan, outcome, self.connect.json);
             } else if self.dry_run {
+                // `read_by` makes the report name what this client could not read.
                 let code = show::end(report.read_by(cluster.admin()), &plan, Outcome::Planned, self.connect.json)?;
                 return Ok(if plan.steps.values().any(|step| step.differs()) { ExitCode::from(DIFFERS) } else { code });
             }
 
             self.confirm(&plan, &mut confirmed, has_started)?;
             has_started = true;
-            // The failure of a step is recorded in the plan, as that step's problem.
+            // The steps run in phases, and with `Stop` no further phase starts after a failure. The failure is recorded
+            // in the plan, as the problem of its step.
             cluster.execute(&mut plan, OnFailure::Stop, &Screen).await;
             terminal::end_progress();
             if may_retry && is_outdated(&plan) {
@@ -198,6 +206,8 @@ impl Apply {
             marked.extend(step.lines().iter().filter(|line| line.risk.is_some()).map(|line| format!("{id}: {line}")));
         }
         marked.retain(|line| !confirmed.contains(line));
+        // Without a terminal, the run continues unconfirmed. The reply can come from the terminal even if standard
+        // input has carried the documents.
         if marked.is_empty() || self.yes || !question::can_ask_after_input() {
             return Ok(());
         }
@@ -246,6 +256,7 @@ fn is_outdated(plan: &Plan) -> bool {
 
 /// Waits until a new plan for the changed objects is empty, so that the next command sees the changes.
 async fn await_visible(cluster: &mut Cluster, mut request: Request, executed: &Plan) {
+    // The plan has a step for every document, also for one whose object is unchanged.
     request.documents.retain(|document| executed.steps[&document.id].differs());
     request.removal = Removal::Nothing;
     if request.documents.is_empty() {

@@ -33,6 +33,7 @@ impl Export {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let export = block_on(async {
+            // `cluster` has the clients for the brokers and, if one is configured, for a Connect worker.
             let cluster = super::open(&self.connect, &self.worker)?;
             terminal::progress("reading the cluster");
             let export = cluster.export().await;
@@ -42,9 +43,11 @@ impl Export {
 
         let mut resources = Vec::new();
         for mut document in export.documents {
+            // This is the label `strimzi.io/cluster`: `--connect-cluster` for a connector, and otherwise `--cluster`.
             document.cluster = self.labels.of(&document).cloned();
             resources.push(document.to_json());
         }
+        // `terminal::json` and `visible` escape the control characters that names from the cluster may contain.
         let text = match self.connect.json {
             true => {
                 terminal::json(format!("{:#}\n", json!({ "apiVersion": "v1", "kind": "List", "items": resources })))
@@ -53,6 +56,7 @@ impl Export {
         };
         terminal::print(&text)?;
 
+        // An incomplete export still succeeds, with a warning for each thing that it lacks.
         for omitted in export.omitted {
             terminal::warn(&visible(&format!("the format cannot express {omitted}")));
         }

@@ -16,9 +16,12 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 /// Limit on the errors that are printed.
 const MAX_PROBLEMS: usize = 50;
 
-/// Reads the documents that the labels select. Unless `allows_empty`, a path without a file is an error, and so is an
-/// owner's file without any text.
-/// With an owner, a missing document removes its object, which is why empty input is suspect.
+/// Reads the documents that `labels` selects by their label `strimzi.io/cluster`. `input` parses the files, and
+/// collects the errors of all of them.
+///
+/// `has_owner` means that the run has `--owner`, and so can remove that owner's objects whose documents are missing.
+/// Empty input is therefore suspect: unless `allows_empty`, a path without a file is an error, and with an owner so is
+/// a file without any text.
 pub(super) fn load(
     mut input: Input,
     paths: &[PathBuf],
@@ -32,6 +35,7 @@ pub(super) fn load(
         if !collect(path, &mut files, &mut seen)? && !allows_empty {
             let cause = format!("{} has no YAML or JSON file, so nothing was changed", path.display());
             let remedy = if has_owner { "; to remove its objects, add --allow-empty" } else { "" };
+            // `visible` escapes the control characters that a file name can have.
             return Err(Failure::new(visible(&format!("{cause}{remedy}"))));
         }
     }
@@ -50,8 +54,8 @@ pub(super) fn load(
 
     // The labels of the topics and users, and those of the connectors.
     let found = RefCell::new([BTreeSet::new(), BTreeSet::new()]);
-    // A document is selected if it has no label, if no flag chooses one, or if both agree. The closure also collects
-    // the labels.
+    // `labels.of` is `--connect-cluster` for a connector, and `--cluster` otherwise. A document is selected if it has
+    // no label, if that flag is absent, or if both agree. The closure also collects the labels.
     let is_selected = |document: &Document| {
         found.borrow_mut()[usize::from(document.id.kind == Kind::Connector)].extend(document.cluster.clone());
         document.cluster.as_ref().zip(labels.of(document)).is_none_or(|(own, wanted)| own == wanted)
@@ -68,7 +72,8 @@ pub(super) fn load(
 
     let [of_kafka, of_connect] = found.into_inner();
     check_labels(&of_kafka, labels.cluster.as_ref(), "--cluster")?;
-    // A Connect cluster may have lost its last document. The plan still rejects the removal of a skipped one's connector.
+    // With `--allow-empty`, the chosen Connect cluster need not have a document left. A misspelt label is still found
+    // later: the plan of the changes refuses to delete a connector's last copy if its document was only deselected.
     if !allows_empty || labels.connect_cluster.is_none() {
         check_labels(&of_connect, labels.connect_cluster.as_ref(), "--connect-cluster")?;
     }

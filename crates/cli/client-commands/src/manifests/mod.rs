@@ -23,6 +23,7 @@ const MAX_OWNER_BYTES: usize = 249;
 
 /// The cluster and the Connect worker that the flags name. Must be called within a runtime.
 pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure> {
+    // The empty list is the properties that would override all other sources.
     let settings = connect.settings(&[])?;
     let mut cluster = open_with(connect, &settings)?;
     cluster.connect = worker.client(&settings)?;
@@ -34,6 +35,8 @@ fn open_cluster(connect: &Connect) -> Result<Cluster, Failure> {
     open_with(connect, &connect.settings(&[])?)
 }
 
+/// Builds the cluster's clients from `settings`, the client properties that were read for the connection flags
+/// `connect`. It prints a warning for each property that the client ignores.
 fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure> {
     let (config, warnings) =
         AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
@@ -42,11 +45,13 @@ fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure>
         return Err(Failure::usage("this command needs a broker: use --bootstrap-server, not --bootstrap-controller"));
     }
 
-    // The client records each read that fails, so that a report can name what it lacks.
+    // A recording client keeps a list of the reads that fail, which `admin.unknowns()` returns.
     let admin = settings.admin(config.client.clone())?.recording(&Unknowns::default());
     let mut cluster = Cluster::new(admin, config.client);
+    // The crate `manifests` calls `explain` to turn a broker's error into a message for the user.
     cluster.explain = explain;
-    // Apache Kafka does not report the caller's principal, so it is derived from these settings.
+    // A change of ACLs must not lock the caller out, so the caller's principal is needed. Apache Kafka does not report
+    // it, so it is derived from these settings.
     cluster.client_settings = settings.pairs.clone();
     Ok(cluster)
 }

@@ -96,6 +96,7 @@ impl Owners {
         let report = block_on(async {
             let mut cluster = super::open_cluster(&connect)?;
             match verb {
+                // `read_by` makes the report warn of anything that the admin client could not read.
                 Verb::List(verb) => Ok(verb.run(&mut cluster).await?.read_by(cluster.admin())),
                 Verb::Transfer(verb) => verb.run(&mut cluster).await,
             }
@@ -162,6 +163,8 @@ impl Objects {
 
 impl Transfer {
     async fn run(self, cluster: &mut Cluster) -> Result<Report, Failure> {
+        // A claim records the owner of one object. An owner is a name for `vltava apply --owner`, or a Kubernetes
+        // operator. It describes each of its objects in a document, and makes the object equal to that.
         let claims = cluster.claims().await.map_err(failure)?;
         let mut ids = self.objects.named();
         if let Some(from) = &self.objects.from {
@@ -177,6 +180,7 @@ impl Transfer {
         if to.starts_with("operator:") && !to.contains('/') {
             terminal::warn(&format!("no operator has the name {to}; an operator's is operator:NAMESPACE/CLUSTER"));
         }
+        // `cluster.transfer` checks that named topics exist, and users unless it is forced, but not connectors.
         for id in ids.iter().filter(|id| id.kind == Kind::Connector && !claims.contains_key(*id)) {
             terminal::warn(&visible(&format!("{id} has no owner, and may not exist; check `vltava connect list`")));
         }
@@ -185,11 +189,14 @@ impl Transfer {
         let removable = ids.iter().filter(|id| id.kind != Kind::Topic).count();
         if removable > 0 {
             terminal::note(&format!("once {to} has applied a user or a connector, deleting its document removes it"));
+            // Without a terminal, the transfer proceeds unconfirmed.
             if !self.yes && question::can_ask() {
                 question::confirm(&format!("Transfer {}?", counted(ids.len(), "object")), "nothing was changed")?;
             }
         }
 
+        // After `Checked`, the new owner's first run is rejected if it takes something from an object, such as an ACL
+        // or retention. `Forced` allows that.
         let transfer = if self.force_adoption { manifests::Transfer::Forced } else { manifests::Transfer::Checked };
         // Topics that are named must exist, and their current ids are recorded. With `--from`, the recorded ids stay.
         let records_ids = self.objects.from.is_none();

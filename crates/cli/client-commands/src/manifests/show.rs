@@ -25,10 +25,12 @@ pub(super) enum Outcome {
     Applied,
 }
 
-/// Prints the text at once, so that the log of a killed run has it. The JSON stays in the returned report.
-/// A step is what the plan does to one object. Steps without a difference or a remark are left out, and `end` prints
-/// those with a problem.
+/// Prints the plan as text at once, so that the log of a killed run has it. With `as_json`, it prints nothing, and
+/// returns the plan in the report, which `end` prints as one document. A step is what the plan does to one object, and
+/// its remarks are notes such as why the object is left alone. Steps without a difference or a remark are left out, and
+/// `end` prints those with a problem.
 pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Report, Failure> {
+    // `usage.notes` are sentences about what could not be found out.
     let usage = usage(admin, plan).await;
     let mut text = Report::new();
     let mut objects = Vec::new();
@@ -37,7 +39,8 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
         .iter()
         .filter(|(_, step)| is_valid_or_only_risky(step) && (step.differs() || !step.remarks().is_empty()))
     {
-        // For a topic with a risky change, this says whether it is in use.
+        // A change is risky if, for example, it deletes records or moves keys to other partitions. For such a topic,
+        // `verdict` gives a sentence on whether it is in use.
         let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|topic| topic.verdict(usage.now_ms));
         match as_json {
             true => objects.push(object(id, step, used)),
@@ -53,6 +56,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
         // `false` prints text instead of JSON.
         text.print(false)?;
         for note in usage.notes.iter() {
+            // `visible` escapes control characters.
             terminal::note(&visible(note));
         }
     }
@@ -114,6 +118,7 @@ fn object(id: &ObjectId, step: &Step, used: Option<String>) -> Value {
 
 /// Prints the problems and the last line, or the whole JSON document.
 pub(super) fn end(mut report: Report, plan: &Plan, outcome: Outcome, as_json: bool) -> Result<ExitCode, Failure> {
+    // In JSON, `refuse` adds each problem to the document's failures, which makes the exit code 1.
     if as_json {
         for (id, problem) in plan.steps.iter().filter_map(|(id, step)| Some((id, step.problem.as_ref()?))) {
             report.refuse(id.kind.name(), &id.name, problem);
@@ -168,7 +173,8 @@ fn summary(plan: &Plan, is_applied: bool) -> String {
     if left_alone > 0 {
         text += &format!("; {left_alone} left alone");
     }
-    // These steps are for topics that a mirror still copies from another cluster. Its switch makes them writable here.
+    // These steps are for topics that a mirror still copies from another cluster. They have no problem yet, but would
+    // have one after the mirror's switch, which makes the topics writable here.
     let later = plan.steps.values().filter(|step| step.is_rejected_later).count();
     if later > 0 {
         text += &format!(", of which {later} will be rejected after the mirror's switch");

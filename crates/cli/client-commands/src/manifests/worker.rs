@@ -40,14 +40,17 @@ impl ConnectFlags {
         self.client_at(settings, self.url(settings, uses_variable)?.as_deref().unwrap_or("http://localhost:8083"))
     }
 
-    /// The worker's URL: from the flag, else from `VLTAVA_CONNECT_URL` if `uses_variable`, else from the profile's
-    /// settings.
+    /// The worker's URL: from the flag, else from `VLTAVA_CONNECT_URL` if `uses_variable`, else from `connect.url` in
+    /// the settings of the CLI's connection profile. It is `None` if none of them is set. Fails if the variable is a
+    /// list, or if the profile has an invalid URL.
     fn url(&self, settings: &Settings, uses_variable: bool) -> Result<Option<String>, Failure> {
         if self.connect_url.is_some() {
             return Ok(self.connect_url.clone());
         }
         match http::url_in_variable(CONNECT_URL_KEY).filter(|_| uses_variable) {
             None => http::url_in_settings(settings, CONNECT_URL_KEY),
+            // For `vltava connect`, the variable can list several Connect clusters, as in `native=HOST,apache=HOST`.
+            // These commands work with only one.
             Some(list) if list.contains([',', '=']) => {
                 let failure = Failure::usage("it is a list of clusters; name one worker with --connect-url");
                 Err(failure.about(http::variable_name(CONNECT_URL_KEY)))

@@ -1,4 +1,4 @@
-//! `vltava mirrors create|alter|rejoin`.
+//! `vltava mirrors create|alter|rejoin`. A mirror copies topics from a source cluster into this one.
 
 use std::path::PathBuf;
 
@@ -46,6 +46,7 @@ pub(super) struct Configure {
 impl Configure {
     /// Creates or alters a mirror. `action` is the request's verb, and `done` is its past tense for the report.
     pub(super) async fn run(self, admin: &Admin, action: &str, done: &str) -> Result<Report, Failure> {
+        // The settings are the client properties for the source cluster, then the flags, and then `--config`.
         let mut pairs = self.source.as_deref().map(source::read).transpose()?.unwrap_or_default();
         let flags = [
             ("topics.include", self.topics),
@@ -54,6 +55,8 @@ impl Configure {
             ("bytes.per.second", self.rate.map(|rate| rate.to_string())),
         ];
         pairs.extend(flags.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).chain(self.config));
+        // A string in Kafka's protocol has at most 32,767 bytes. A value can be that long because `source::read` sends
+        // the content of a key store in place of its path.
         if let Some((key, _)) = pairs.iter().find(|(_, value)| value.len() > wire::MAX_TEXT_LENGTH) {
             return Err(Failure::usage(format!(
                 "{key} is longer than 32 KiB; a trust store needs only the source's CA"
@@ -73,9 +76,11 @@ impl Configure {
         // Blockers are the reasons why the broker did not act. The report already has them as errors.
         let Some(mirror) = response.mirrors.first().filter(|_| response.blockers.is_empty()) else { return Ok(report) };
 
+        // The response lists only the topics that this request adds to the mirror.
         let mut table = Table::new(&["TOPIC", "PARTITIONS", "ACTION"]);
         for topic in &mirror.topics {
             // `Rewinding` means that the topic exists here, and is truncated to the records that the source has too.
+            // The brokers first save the removed records on their disks, for `vltava log resend`.
             let action = match topic.truncated_records {
                 _ if State::named(&topic.state) != State::Rewinding => "create".to_owned(),
                 0 => "continue the existing topic".to_owned(),

@@ -1,4 +1,4 @@
-//! `vltava mirrors list|describe`.
+//! `vltava mirrors list|describe`. A mirror keeps read-only copies of the topics of another cluster, its source.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(super) fn known(number: i64) -> Option<i64> {
     Some(number).filter(|number| *number >= 0)
 }
 
-/// The offsets that the source deleted before they were copied.
+/// The number of offsets that the source deleted before they were copied.
 fn skipped(topic: &Topic) -> i64 {
     topic.skipped_offsets().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
@@ -58,6 +58,8 @@ pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
     let mirrors = health::mirrors::describe(admin).await?;
     let mut report = Report::new();
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
+    // A condition is a problem that a broker has raised. The default subject selects those of the whole cluster, and
+    // `findings_with` combines the ones about a mirror with that mirror's own errors.
     let conditions = health::conditions::read(admin, &Subject::default()).await;
     for mirror in &mirrors {
         let topics = mirror.topics.len().to_string();
@@ -79,11 +81,14 @@ pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
 impl Describe {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let response = health::mirrors::request(admin, &self.mirror.request("describe")).await?;
+        // The report starts with the JSON document of each mirror and the broker's warnings and errors. The text
+        // follows below.
         let mut report = self.mirror.report(&response);
         let subject = Subject { mirror: Some(self.mirror.name.clone()), ..Subject::default() };
         let conditions = health::conditions::read(admin, &subject).await;
-        // A condition is a problem that a broker has raised, and is printed at the end. Errors that none of them covers
-        // are printed here: they are too recent for a condition, or come from an earlier version.
+        // A condition is a problem that a broker has raised, and is printed at the end. The response also has errors of
+        // single topics, and `problems` of the whole mirror. The loop prints those that no condition covers: the broker
+        // has not raised one yet, or is of a version that raises none.
         let is_raised = |text: &str| conditions.iter().any(|condition| text.contains(&condition.cause));
 
         for mirror in &response.mirrors {
@@ -93,7 +98,8 @@ impl Describe {
             }
             report.line("");
             report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
-            // A negative age is unknown, and a stopped mirror copies no offsets any more.
+            // The age is the time since the consumer groups' offsets were last copied, and is negative if it is
+            // unknown. A stopped mirror copies no offsets.
             if mirror.sync_age_ms >= 0 && State::named(&mirror.state) != State::Stopped {
                 let groups = counted(mirror.group_count, "group");
                 let age = seconds(mirror.sync_age_ms);

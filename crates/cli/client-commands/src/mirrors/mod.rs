@@ -85,6 +85,7 @@ struct Dismiss {
 
 impl Dismiss {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // An empty `topics` selects all topics of the mirror.
         let request =
             MirrorRequest { topics: self.topics.unwrap_or_default().into(), ..self.mirror.request("dismiss") };
         let mut report = self.mirror.report(&health::mirrors::request(admin, &request).await?);
@@ -103,6 +104,7 @@ impl Mirrors {
             // Unless the user has set a timeout, the mirror's own requests get the longer one.
             let admin = if connect.timeout_ms.is_none() { admin.within(TIMEOUT) } else { admin };
             match verb {
+                // The two words are the request's action and its past tense for the report.
                 Verb::Create(verb) => verb.run(&admin, "create", "created").await,
                 Verb::Alter(verb) => verb.run(&admin, "alter", "altered").await,
                 Verb::List => describe::list(&admin).await,

@@ -17,8 +17,10 @@ const KEY_PASSWORD: &str = "ssl.key.password";
 
 /// The source's properties with Java's key names, resolved variables, and PEM text in place of the paths of stores.
 pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
+    // `resolved` replaces the variables of config providers, such as `${env:NAME}`.
     let mut pairs = vltava_client::config::with_java_names(pairs::resolved(pairs::properties(file)?)?);
-    // An application's file may also name the HTTP services, which a mirror does not call.
+    // An application's file may also name the Schema Registry, Connect and the table service, which a mirror does not
+    // call.
     pairs.retain(|(key, _)| !is_registry_key(key) && !is_service_key(key));
     if value(&pairs, "bootstrap.servers").is_none() {
         return Err(Failure::usage(format!("{} does not set the source's bootstrap.servers", file.display())));
@@ -32,11 +34,13 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
             value(&pairs, "ssl.truststore.password"),
         );
         let text = certificates(&roots.map_err(|error| Failure::new(error).about(location))?);
+        // The PEM text replaces all keys of the file: its path, type and password.
         pairs.retain(|(key, _)| !key.starts_with("ssl.truststore."));
         pairs::set(&mut pairs, "ssl.truststore.certificates", &text);
     }
 
     if let Some(Identity { chain, key }) = identity(&pairs)? {
+        // The PEM label names the key's encoding. `PRIVATE KEY` is that of PKCS #8.
         let label = match key {
             PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
             PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",

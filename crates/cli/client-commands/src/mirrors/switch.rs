@@ -68,6 +68,7 @@ struct Switch {
 
 impl Promote {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        // Only a failover suspends retention and compaction, so a promotion has nothing to accept.
         let accepts_retention = false;
         self.switch.run(admin, "promote", Some(self.idle), accepts_retention).await
     }
@@ -81,8 +82,10 @@ impl Failover {
 }
 
 impl Switch {
-    /// A promotion has an idle time, and a failover has none.
-    /// Either one is a switch: it ends the copying, and makes the topics writable in this cluster.
+    /// Switches the topics of a mirror, which copies them from a source cluster: it ends the copying, and makes them
+    /// writable in this cluster. `action` is `promote`, `failover` or `rehearse`. Only a promotion has `idle`, the
+    /// seconds for which the source's topics must have received no record. `accepts_retention` lets the copied
+    /// retention and compaction configs apply, which a failover otherwise suspends.
     async fn run(
         self,
         admin: &Admin,
@@ -105,14 +108,15 @@ impl Switch {
         let mut report = self.mirror.report(&response);
         let Some(mirror) = response.mirrors.first() else { return Ok(report) };
         report.table(&topics(mirror), "no topics");
+        // This adds a line with the number of records that the source deleted before the mirror could copy them.
         report_skipped(mirror, &mut report);
         // Blockers are the reasons why the topics cannot be switched. The report already has them as errors.
         if !response.blockers.is_empty() {
             return Ok(report);
         }
 
-        // A failover accepts the loss of what was not copied, so it only reports it. For a promotion, any lag is an
-        // error.
+        // A failover accepts the loss of what was not copied, so it only reports it. A promotion promises to lose
+        // nothing, so any lag is an error, which `refuse` records. `total_lag` is `None` if a topic's lag is unknown.
         match total_lag(mirror) {
             _ if idle.is_none() => report_loss(mirror, &mut report),
             Some(lag @ 1..) => {
@@ -152,6 +156,7 @@ impl Switch {
             let mut result = health::mirrors::request(admin, request).await;
             if let Ok(response) = &mut result {
                 for note in take_notes_of_switch(response, &mut printed) {
+                    // The progress line is erased first. `visible` escapes the control characters in the broker's text.
                     terminal::end_progress();
                     terminal::warn(&terminal::visible(note));
                 }
@@ -184,9 +189,11 @@ fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<
     let is_switched = |topic: &Topic| matches!(State::named(&topic.state), State::Stopping | State::Stopped);
     let has_started = response.mirrors.first().is_some_and(|mirror| mirror.topics.iter().all(is_switched));
     for note in &response.notes {
-        // A later request can end the suspension of retention, and repeats that note otherwise.
+        // A failover suspends retention, and a later request can end that. Each response repeats the note while it
+        // applies, so that note is not printed early.
         let is_final = has_started && !note.contains("--accept-retention");
-        // A request that is blocked afterwards has still replaced the offsets.
+        // A failback, which is a switch back to the original cluster, replaces the groups' offsets. A request that is
+        // blocked afterwards has still replaced them.
         let is_only_once = is_final || note.starts_with("the failback has moved ");
         // A response without blockers is the last one, and the report prints its notes.
         if is_only_once && !response.blockers.is_empty() && !printed.contains(note) {
@@ -212,7 +219,7 @@ fn progress(response: &MirrorResponse) -> String {
     format!("{lag}{}{}", response.blockers[0], more.unwrap_or_default())
 }
 
-/// The lag of the partitions whose offsets are known.
+/// The lag of the partitions whose offsets are known. The topic's own `lag_records` is -1 if any is unknown.
 fn known_lag(topic: &Topic) -> i64 {
     let known = topic
         .partitions

@@ -48,6 +48,7 @@ impl Elect {
                 Ok(()) => "elected",
                 Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => "not needed",
                 Err(error) => {
+                    // The report lists failures apart from the table, and the other partitions are still reported.
                     report.fail("partition", key, &error);
                     continue;
                 }
@@ -55,6 +56,7 @@ impl Elect {
             table.row([key.topic.to_string(), key.partition.to_string(), result.to_owned()]);
             rows.push(json!({ "topic": *key.topic, "partition": key.partition, "elected": result == "elected" }));
         }
+        // This sentence is printed instead of a table without rows.
         let empty = match (report.has_failures(), self.unclean) {
             (false, _) => "no election was needed",
             (true, false) => "no leader was elected",
@@ -66,7 +68,7 @@ impl Elect {
     }
 }
 
-/// Partitions in the form that Kafka's tool reads; each once.
+/// Parses the JSON file of `kafka-leader-election`. A partition that is listed twice is an error.
 pub fn partitions_of_json(bytes: &[u8]) -> Result<Vec<TopicPartition>, String> {
     let document = input::json(bytes)?;
     let entries = document.get("partitions").and_then(Value::as_array);

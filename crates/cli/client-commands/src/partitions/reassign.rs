@@ -85,6 +85,7 @@ impl Reassign {
         let targets = moves.into_iter().map(|(key, nodes)| (key, nodes.filter(|_| !self.cancel)));
         let outcomes = admin.alter_partition_reassignments(targets).await;
         let begun = self.tell(&mut report, outcomes);
+        // The new replicas of a partition without a leader cannot fetch, so its reassignment makes no progress.
         if !self.cancel
             && let Some(warning) = reassignment::run::warning_for_leaderless(admin, &begun).await
         {

@@ -50,7 +50,8 @@ impl Charset {
         Box::new(io::BufReader::new(Converted { input, table: table(characters), unread: io::Cursor::default() }))
     }
 
-    /// The text of a line. `warn` is called if its encoding had to be guessed.
+    /// Decodes a line of the input that `converted` has returned, so a named code page is UTF-8 already. Other bytes
+    /// are read as Windows-1252, with a call of `warn`, but only if the user has named no encoding.
     pub(super) fn text(self, bytes: Vec<u8>, warn: &dyn Fn(&str)) -> Result<String, &'static str> {
         String::from_utf8(bytes).or_else(|error| {
             static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| table(CODE_PAGES[0].1));

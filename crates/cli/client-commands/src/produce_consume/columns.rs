@@ -258,6 +258,7 @@ impl Mapping {
         let field = table.declared(&column.name).or_else(|| table.in_other_case(&column.name));
         // A cell that is a JSON object is already the whole record.
         let field = field.filter(|_| !cell.text.starts_with('{'));
+        // `table.whole` is the type of the whole key or value, for a cell that is not one of its fields.
         let json = field.unwrap_or(&table.whole).json(cell, notation, &mut column.notes)?;
         Ok(json.map(|json| match field {
             Some(field) => format!("{{{}:{json}}}", quoted(&field.name)).into_bytes(),
@@ -360,8 +361,10 @@ impl Columns {
         is_quoted: bool,
         warn: &dyn Fn(&str),
     ) -> Result<Columns, Vec<String>> {
-        // A quoted header suggests that only text has quotes. `learn_quoting` corrects this if the rows show otherwise.
+        // `quotes_text` means that all text has quotes and nothing else does, which a quoted header suggests.
+        // `learn_quoting` corrects this if the rows show otherwise.
         mapping.flags.notation.quotes_text = is_quoted;
+        // A first column without a name gets one. Its role is `Index`.
         let index_name =
             INDEX_NAMES.into_iter().find(|name| header.len() > 1 && header[0].is_empty() && !header.contains(name));
         let has_index = index_name.is_some();
@@ -380,10 +383,12 @@ impl Columns {
         let mut errors: Vec<String> = absent
             .map(|name| format!("the header has no column '{name}', only {}", excerpt(names.join(", "))))
             .collect();
+        // An export quotes its header, so only a quoted header can have an export's paths, such as `value.age`.
         if is_quoted {
             errors.extend(mapping.check_paths(&names, warn).err());
         }
-        // The web console's CSV export has these two columns, which say how each key and value is encoded.
+        // The web console's CSV export has these two columns, which say how each key and value is encoded. They are
+        // not applied here, so `--value-column` would send the encoded text.
         if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|name| names.contains(name)) {
             errors
                 .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
@@ -541,6 +546,7 @@ impl Columns {
                 if self.warned_nulls.contains(note) {
                     continue;
                 }
+                // Only the notes about a marker of null name this flag.
                 if note.contains("--null") {
                     self.warned_nulls.extend([*note]);
                 }
@@ -572,13 +578,14 @@ impl Columns {
 }
 
 impl Column {
-    /// The cell of a file that quotes everything. `None` if its quotes count all the same.
-    /// The result has no quotes, so that it can be a number or null.
+    /// Removes the quotes of a cell in a file that quotes everything, so that the cell can be a number or null.
+    /// `None` for a `""` that must keep its quotes, because it is empty text.
     fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>, has_quoted_header: bool) -> Option<Cell<'c>> {
         if cell.is_quoted && cell.text.is_empty() {
             let notation = &mapping.flags.notation;
             // PostgreSQL's FORCE_QUOTE leaves the header and null without quotes.
-            // In that case, and if `--null` gives null a marker of its own, `""` is empty text.
+            // In that case `""` is empty text. So it is with `--null ''`, and if `--null` names the null marker of a
+            // database (`marks_every_null`).
             if !has_quoted_header || notation.null.as_deref() == Some("") || notation.marks_every_null() {
                 return None;
             }

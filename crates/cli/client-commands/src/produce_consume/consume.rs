@@ -144,12 +144,14 @@ pub struct Consume {
     connect: Connect,
 }
 
-/// What decoded keys and values are for.
+/// What decoded keys and values are for. It decides whether a registry that the user has not named may decode them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Purpose {
     /// Whole records. In a pipe they may be on their way to another topic, so only a named registry decodes them.
     Records,
+    /// The parts of a record that `--fields`, `--csv` or `--long` print.
     Fields,
+    /// The input of a filter.
     Filter,
 }
 
@@ -202,6 +204,7 @@ impl Consume {
             let is_surveyed = false;
             printer.print_header(is_surveyed)?;
             let mut count = 0;
+            // The closure prints a record, and returns the type with which that record is acknowledged.
             let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
                 show_progress(&mut count);
                 printer
@@ -281,7 +284,7 @@ impl Consume {
     ) -> Result<Outcome, Failure> {
         let config = self.config(settings)?;
         let consumer = Consumer::new(config.clone())?;
-        // With a timeout from the user, the command waits that long for the cluster, so it says why it waits.
+        // If the user has set a timeout (`is_patient`), the command waits that long for the cluster, and says why.
         if settings.is_patient {
             warn_while_unreachable(consumer.admin());
         }
@@ -297,7 +300,7 @@ impl Consume {
         }
 
         let outcome = self.print_all(consumer, config, selector, printer).await?;
-        // An incomplete export looks like a complete one.
+        // An interrupted lookup fails, because its incomplete output would look like a complete one.
         if outcome.is_interrupted && self.is_lookup() && !self.follow && !commits {
             return Err(Failure::new("interrupted before all records were printed"));
         }
@@ -372,7 +375,8 @@ impl Consume {
             || self.current
     }
 
-    /// A consumer at its first record, and where it ends.
+    /// Subscribes or assigns the consumer, and moves it to its first record. Also returns the conditions that end the
+    /// reading. `selector` decides which records match the filter, which `--last` needs to count them.
     async fn begin(
         &self,
         mut consumer: Consumer,
@@ -382,7 +386,8 @@ impl Consume {
         let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
 
-        // Timestamps need not be in order, so a lookup tests each. A group would commit the records that are left out.
+        // Timestamps need not be in order, so a lookup reads to the end and skips each record outside `times_ms`. A
+        // member of a group must not, because it would commit the skipped records.
         let tests_times = self.is_lookup() && !self.follow && self.group_to_join(&config).is_none();
         let [from_ms, to_ms] = [self.from, self.to].map(|point| match point {
             Some(Point::Spec(OffsetSpec::Timestamp(ms))) if tests_times => Some(ms),
@@ -400,11 +405,12 @@ impl Consume {
             consumer.subscribe(self.topics.clone())?;
         } else if let Some(count) = self.last {
             consumer.assign(partitions.clone())?;
-            // The search for the last records runs backwards from the current end offsets.
+            // The search for the last records runs backwards from the current end offsets, with a consumer of its own.
             let end_offsets = consumer.end_offsets(partitions.clone()).await?;
             for (partition, start) in last::start_offsets(config, &end_offsets, count, selector).await? {
                 consumer.seek(&partition, start)?;
             }
+            // A partition ends before its entry in `offsets`, and one without an entry has no such end.
             ends.offsets = if self.follow { BTreeMap::new() } else { end_offsets };
         } else {
             consumer.assign(partitions.clone())?;
@@ -413,8 +419,8 @@ impl Consume {
 
         match self.to {
             Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
-                // Timestamps need not be in order, so reading ends at the first record that is too new or at the
-                // current end.
+                // Unless each timestamp is tested against `times_ms`, a partition ends at its first record that is too
+                // new. There may be no such record, so it also ends at its current end.
                 ends.before_ms = Some(before_ms).filter(|_| !tests_times);
                 ends.at_present_end = true;
             }
@@ -422,6 +428,9 @@ impl Consume {
                 // An end beyond the log would never be reached.
                 let end_offsets = consumer.end_offsets(partitions).await?;
                 ends.offsets = end_offsets.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
+            }
+            Some(Point::Spec(OffsetSpec::Earliest)) => {
+                ends.offsets = partitions.iter().map(|partition| (partition.clone(), 0)).collect();
             }
             // `at_present_end` stops each partition at the end offset that it has when it is first read.
             Some(Point::Spec(_) | Point::Last(_)) | None => ends.at_present_end = !self.follow,
@@ -441,6 +450,7 @@ impl Consume {
                 .iter()
                 .map(|partition| partition.partition)
                 .collect();
+            // `describe_topics` sorts the partitions by number.
             if let Some(missing) = self.partition.iter().find(|partition| existing.binary_search(partition).is_err()) {
                 let range = partition_range(existing.len());
                 return Err(Failure::new(format!("{topic} has no partition {missing}: {range}")));

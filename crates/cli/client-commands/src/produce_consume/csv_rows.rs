@@ -37,6 +37,7 @@ pub(super) struct CsvRows<'a> {
     trims: bool,
     /// True for a file of `consume --csv`, which has apostrophes before formulas.
     is_guarded: bool,
+    /// True if every cell of the header is quoted, as in an export.
     has_quoted_header: bool,
     /// `None` for an empty file.
     columns: Option<Columns>,
@@ -56,8 +57,9 @@ pub(super) struct CsvRows<'a> {
 }
 
 impl<'a> CsvRows<'a> {
-    /// Reads up to the header. `limit` is the most bytes of a row, and `has_mark` is true after UTF-8's byte-order mark.
-    /// `mapping` has the flags and the schemas that turn columns into a key and a value.
+    /// Reads the input through the header. `limit` is the maximum size of a row in bytes, and `has_mark` is true if the
+    /// input began with UTF-8's byte-order mark. `mapping` has the flags and the schemas that turn columns into a key
+    /// and a value. `warn` prints a warning about a line.
     pub(super) fn open(
         input: Box<dyn BufRead + 'a>,
         (charset, has_mark): (Charset, bool),
@@ -88,7 +90,7 @@ impl<'a> CsvRows<'a> {
                 return Err(invalid(rows.lines.count, "the file ends before --header-line"));
             }
         }
-        // This also finds the delimiter.
+        // This drops a `sep=` line and a title above the header, and finds the delimiter.
         rows.skip_to_header()?;
         let Some((line, text)) = rows.next_text()? else { return Ok(rows) };
 
@@ -107,7 +109,9 @@ impl<'a> CsvRows<'a> {
         rows.names = cells.iter().map(|cell| cell.text.trim().to_owned()).collect();
         rows.header_line = line;
 
-        // Spaces around a name count if the schema has them, or an export. In a pipe, only its quotes show an export.
+        // A name keeps its surrounding spaces if the value's schema, `mapping.value`, declares it with them, or if the
+        // file may be an export. An export through a pipe has no byte-order mark, so only its quoted header identifies
+        // it.
         let may_be_export = rows.is_guarded || (rows.has_quoted_header && mapping.value.is_none());
         let is_declared = |name: &str| mapping.value.as_ref().is_some_and(|table| table.declared(name).is_some());
         let is_exact = |name: &str| is_declared(name) || (may_be_export && !is_declared(name.trim()));
@@ -125,8 +129,11 @@ impl<'a> CsvRows<'a> {
             );
         }
 
-        // Semicolons suggest that numbers have a decimal comma.
+        // Spreadsheets write semicolons where the comma is the decimal mark. A number such as `1.234` is then rejected
+        // as ambiguous, unless a flag declares the mark.
         mapping.flags.notation.has_semicolons = rows.delimiter == ';';
+        // `Columns` turns a row's cells into a record. A quoted header is its first hint of whether quotes in this file
+        // distinguish text from null and numbers.
         let columns = Columns::new(mapping, &names, rows.has_quoted_header, &|message| warn(line, message));
         rows.columns = Some(columns.map_err(|errors| invalid(line, errors.join(&format!("\nline {line}: "))))?);
         Ok(rows)
@@ -218,7 +225,8 @@ impl<'a> CsvRows<'a> {
             let has_rows = text.contains('\n') && text.matches('\t').count() + 1 >= cells.len();
             // A CSV writer would not have to quote this text, so the quotes may be data.
             let has_needless_quotes = !text.is_empty() && !text.contains(['\t', '\n', '\r', '"', ',']);
-            // A strong sign is an error, and a weak one a warning.
+            // A strong sign is an error, and a weak one a warning. Escapes are a strong sign if null is written as `\N`
+            // or `NULL`, which are the markers of a database.
             let (sign, is_strong) = match cell.is_quoted {
                 true if has_rows => ("a quote at the start of a cell takes in the next rows", true),
                 true if has_needless_quotes => ("the quotes around a cell are removed", false),

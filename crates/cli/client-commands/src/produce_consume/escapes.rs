@@ -10,8 +10,8 @@ const ESCAPES: [(char, char); 8] =
 pub(super) const REMEDY: &str = "add --escape backslash for a dump of PostgreSQL or MySQL, --escape none to keep every \
                                  character, or --escape quotes for CSV";
 
-/// The cells of a row. `None` if its line break is escaped, so that it continues on the next line.
-/// With `--escape none`, a backslash is an ordinary character.
+/// Splits a row, which includes its final line break, into cells. `None` if that line break is escaped, so that the
+/// caller must append the next line. With `--escape none`, a backslash is an ordinary character.
 pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<Vec<Cell<'static>>> {
     let has_escapes = notation.escape == Some(Escape::Backslash);
     let mut cells = Vec::new();
@@ -36,6 +36,7 @@ pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<V
             continue;
         }
 
+        // A delimiter ends the cell. An unescaped `\n` or `\r` ends the row too.
         cells.push(cell(&row[start..at], std::mem::take(&mut text), notation));
         if character != delimiter {
             return Some(cells);
@@ -44,9 +45,10 @@ pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<V
     }
 }
 
-/// Text that would be taken for null counts as quoted.
-/// A cell that has the text of `--null` and no quotes becomes null later. `written` is the cell as it is in the file,
-/// and `text` is the same without its escapes.
+/// Builds a cell. `written` is the cell as it is in the file, and `text` is the same without its escapes.
+///
+/// An unquoted cell can become null later if it has the text of `--null` or is empty. So with `--null`, such a cell
+/// counts as quoted unless the file has the marker for null there.
 fn cell(written: &str, text: String, notation: &Notation) -> Cell<'static> {
     let Some(null) = &notation.null else { return Cell { text: text.into(), is_quoted: false } };
     // `DUMPED_NULL` is `\N`, which is null in a dump whatever `--null` says.

@@ -63,6 +63,7 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
 /// Parses a record to send. A string is taken as it is, and any other value except `base64` as its JSON text. A key or
 /// a value that has a schema stays JSON text.
 /// The `Origin` tells the caller whether to skip the record, and whether to check its JSON for likely mistakes.
+/// `encoding` has the schemas that the flags give to the key and the value, which are the record's two *parts*.
 pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, Origin), String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
@@ -107,7 +108,8 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
                 // `consume --fields` prints null for a header that the record lacks, so null adds none.
                 record.headers.extend(to_bytes(value)?.map(|bytes| (header.to_owned(), Some(bytes))));
             }
-            // These fields describe the record's source, and do not affect its destination.
+            // These fields describe the record's source, and do not affect its destination. The console's export adds
+            // `columns`, with the fields that the user has chosen to display.
             "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" | "columns" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
@@ -119,6 +121,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
             }
         }
     }
+    // A value with a schema id was decoded by `consume`. It is a `Copy` of what was stored, so it needs no check.
     Ok((record, if fields.contains_key("value_schema_id") { Origin::Copy } else { Origin::Json }))
 }
 

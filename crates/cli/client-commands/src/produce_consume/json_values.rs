@@ -24,7 +24,7 @@ enum State {
 
 pub(super) struct JsonValues<'a> {
     input: Box<dyn BufRead + 'a>,
-    /// The maximum size of a value in bytes.
+    /// The maximum size of a value in bytes. The caller derives it from the producer's `max.request.size`.
     limit: usize,
     warn: Warn<'a>,
     state: State,
@@ -66,13 +66,16 @@ impl<'a> JsonValues<'a> {
     }
 
     /// Reads the value that starts at the next byte, and validates it. Returns the number of its first line, and its
-    /// text without white space.
+    /// text without the white space between tokens.
     fn value(&mut self) -> io::Result<(u64, String)> {
         let first_line = self.line;
         let mut splitter = Splitter::default();
         let mut bytes = Vec::new();
+        // This stays false if the input ends before the splitter has seen the end of the value. That is normal for a
+        // final number outside an array, so the JSON parser below decides whether the value is valid.
         let mut is_complete = false;
         while !is_complete && !self.buffer()?.is_empty() {
+            // This returns the bytes that `buffer` has just read, but borrows only `input`.
             let buffer = self.input.fill_buf()?;
             let end = splitter.end_in(buffer);
             let length = end.unwrap_or(buffer.len());

@@ -40,7 +40,8 @@ impl Search {
         Search { log_start, window: start..end, missing: count, found: VecDeque::new(), first_found: end }
     }
 
-    /// True if the window holds the whole rest of the log and cannot hold too many records.
+    /// Whether printing can start at the window's start without a search: no record is wanted, or the window holds the
+    /// whole log and cannot hold too many records.
     fn needs_no_reading(&self) -> bool {
         let length = self.window.end - self.window.start;
         self.missing == 0 || (self.window.start <= self.log_start && length as u64 <= self.missing as u64)

@@ -114,7 +114,7 @@ impl LineFormat {
         self.null_marker.as_ref().is_some_and(|marker| marker.as_bytes() == text)
     }
 
-    /// Parses the headers of a line, such as `h1:v1,h2:v2`.
+    /// Parses the headers of a line, such as `h1:v1,h2:v2`. `number` is the line's number, for errors.
     fn headers(&self, text: &[u8], number: u64) -> Result<Headers, String> {
         let mut headers = Vec::new();
         let mut rest = Some(text);

@@ -35,7 +35,7 @@ pub(super) const STANDARD_INPUT: &str = "standard input";
 pub(super) enum Framing {
     /// `Content::Text` is JSON, whose lines may also end with a lone CR. `Content::Bytes` is sent as it is.
     Lines(Content),
-    /// Lines with separators. They are text, so a file without any line feed has its lines end with CR.
+    /// Lines with separators. They are text, so a file whose start has no line feed may end its lines with CR.
     SeparatedLines(Content),
     JsonValues,
     Csv(Box<Mapping>),
@@ -167,7 +167,7 @@ impl Reader {
         Ok(received)
     }
 
-    /// Like [`Self::read`], but a second thread splits and types the next lines while `sink` works.
+    /// Like [`Self::read`], but a second thread splits and parses the next lines while `sink` works.
     pub(super) fn read_ahead(&self, source: &Source, index: usize, sink: Sink<'_>) -> Result<(), String> {
         let (batches, received) = std::sync::mpsc::sync_channel::<Vec<Result<Line, Unread>>>(1);
         std::thread::scope(|scope| {
@@ -268,12 +268,13 @@ impl Reader {
         prompt: bool,
         sink: Sink<'_>,
     ) -> io::Result<()> {
+        // The most bytes of one line, JSON value or CSV row. With escapes and syntax, it can be longer than its record.
         let growth = if self.content() == Content::Text { MAX_JSON_GROWTH } else { 1 };
         let limit = self.max_request_size.saturating_mul(growth).saturating_add(SYNTAX_BYTES);
 
         show_prompt(prompt)?;
         let start = input.fill_buf()?;
-        // A terminal reports its end only once.
+        // A terminal reports the end of its input only once, so another read would wait for more.
         if start.is_empty() {
             return Ok(());
         }
@@ -284,6 +285,7 @@ impl Reader {
         if is_unicode && matches!(self.charset, Charset::CodePage(_)) {
             return Err(io::Error::other("it has the byte-order mark of Unicode; omit --encoding"));
         }
+        // `converted` decodes the code page of `--encoding`, and `Lines` decodes UTF-16 that has a byte-order mark.
         let lines = Lines::new(self.charset.converted(input), line_ends, limit)?;
 
         let warn = |line: u64, message: &str| warn_once(name, line, message);
@@ -295,6 +297,7 @@ impl Reader {
         match &self.framing {
             Framing::Lines(_) | Framing::SeparatedLines(_) => self.read_lines(lines, (name, file), prompt, sink)?,
             Framing::JsonValues => {
+                // JSON values and CSV rows can span lines, so their readers take the converted input from `into_inner`.
                 let mut values = JsonValues::new(lines.into_inner(), self.charset, limit, &warn);
                 // This loop and that for CSV end with the input, or when the sink wants no more.
                 while values.next_value()?.is_some_and(|(number, text)| sink(Ok(Line::new(text.into(), number, file))))
@@ -302,6 +305,8 @@ impl Reader {
                 }
             }
             Framing::Csv(mapping) => {
+                // `has_mark` helps to recognize a file that `consume --csv` has written. Such a file has apostrophes
+                // before spreadsheet formulas, which the reader removes.
                 let mut rows =
                     CsvRows::open(lines.into_inner(), (self.charset, has_mark), limit, (**mapping).clone(), &warn)?;
                 while rows.next_row()?.is_some_and(|(number, row)| sink(Ok(Line::of_parsed(row, number, file)))) {}
@@ -330,6 +335,7 @@ impl Reader {
                     }
                     None
                 }
+                // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
                 Ok(Some(bytes)) if is_text => Some(Ok(match self.charset.text(bytes, &warn) {
                     Ok(text) => Line::new(text.into_bytes(), number, file),
                     Err(reason) => Line::of_parsed(Err(reason.to_owned()), number, file),
@@ -373,7 +379,8 @@ impl<R: Read> Read for WholeLines<R> {
     }
 }
 
-/// Prints a warning for the first line of an input that gives cause for it. A file is read twice, and warns once.
+/// Prints a warning for the first line of an input that gives cause for it. A file may be read twice, to check it and
+/// to send it, and still warns only once.
 pub(super) fn warn_once(name: &str, line: u64, message: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(format!("{name}\0{message}")) {

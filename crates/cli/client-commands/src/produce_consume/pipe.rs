@@ -13,7 +13,7 @@ use tokio::net::unix::pipe::Sender;
 const SINGLE_WRITES: u32 = 10;
 /// The number of batches after them. Waiting after all writes would slow a long read.
 const FIRST_BATCHES: u32 = 3;
-/// How long the reader has to leave after each of those writes.
+/// How long to wait for the reader to exit after each single record, and after each of the first batches.
 const SINGLE_GRACE: Duration = Duration::from_millis(20);
 const BATCH_GRACE: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,8 @@ impl Pipe {
     }
 
     /// Counts a write, and returns whether the reader has closed the pipe. After the first writes it gives the reader a
-    /// moment to exit, and after later ones it does not wait.
+    /// moment to exit, and after later ones it does not wait. The caller needs the result so that it does not commit
+    /// the offsets of records that may not have been read.
     pub(super) async fn is_closed_after_write(&mut self) -> bool {
         self.writes = self.writes.saturating_add(1);
         let grace = async {
@@ -51,7 +52,8 @@ impl Pipe {
                 tokio::time::sleep(BATCH_GRACE).await;
             }
         };
-        // The writing end of a pipe reports an error condition once it has no reader.
+        // The writing end of a pipe reports an error condition once it has no reader. That is checked first, because
+        // `grace` may be ready at once.
         tokio::select! {
             biased;
             ready = self.end.ready(Interest::ERROR) => ready.is_ok_and(|ready| ready.is_error()),

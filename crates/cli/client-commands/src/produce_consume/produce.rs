@@ -256,14 +256,18 @@ impl Produce {
     async fn check_and_send(&self) -> Result<Outcome, Failure> {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
-        // `is_patient` means that the user has set a timeout, so a missing topic is waited for.
+        // With `is_patient`, a missing topic is waited for. It means that the user has set a timeout, either
+        // `timeout_ms` or a client property such as `max.block.ms`.
         let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
 
         // Without acknowledgements, no record is known to be written.
         let can_resume = !self.has_stream() && config.acks != Acks::None;
         let brokers = &config.client.bootstrap_servers;
+        // There is also no progress if a file is unreadable, if no directory is writable, or if a running command holds
+        // the checkpoint's lock.
         let mut progress = can_resume.then(|| Progress::open(brokers, &self.topic, &self.files)).flatten();
-        // The schema ids of the key and the value in an unfinished run, which this one must use too.
+        // The schema ids of the key and the value in an unfinished run. This run must use them too, because it would
+        // not recognize that run's records in the topic with a newer schema.
         let mut schemas = None;
         if let Some(progress) = &progress {
             schemas = resume::earlier_schemas(self, &sending.admin(), progress).await;
@@ -273,6 +277,7 @@ impl Produce {
             terminal::note("an earlier run with these files did not finish; its command continues it");
         }
 
+        // `encoding` has the schemas of the key and the value, if the flags name any.
         let mut encoding = self.schemas.encoding(&settings, &self.topic, schemas.unwrap_or_default()).await?;
         let reader = self.reader(&encoding, config.max_request_size);
 
@@ -287,6 +292,7 @@ impl Produce {
         // `stop` listens for Ctrl-C, SIGTERM and SIGHUP. A dry run has none, so a signal ends it at once.
         let mut stop = (!self.dry_run).then(|| Stop::new()?.with_hangup()).transpose()?;
         if let Some(limits) = &limits {
+            // The limits are unknown if the topic's configuration cannot be read, and the check then omits them.
             limits.warn_if_unknown(self.dry_run);
             // Only a dry run has to predict whether a missing topic would be created.
             let of_topic = if self.dry_run { limits.check_topic() } else { Ok(()) };
@@ -298,14 +304,16 @@ impl Produce {
             }
         }
 
+        // Only a dry run has no `stop`. It ends here, and `register` then only checks whether the registry would accept
+        // the schemas.
         let is_dry_run = stop.is_none();
-        // A dry run ends here. It only asks whether the registry would accept the schemas.
         let Some(mut stop) = stop else { return encoding.register(&self.topic, is_dry_run).await.map(|()| outcome) };
         // `finish` gives the work a grace period after a signal, and returns `None` if that is not enough.
         stop.finish(encoding.register(&self.topic, is_dry_run)).await.unwrap_or_else(|| Err(interrupted()))?;
 
         if let Some(progress) = &mut progress {
             progress.checkpoint.schemas = encoding.ids();
+            // `skipped` keeps the value of `--skip-records`. `done` starts from it, and gains the acknowledged records.
             progress.checkpoint.skipped.clone_from(&outcome.skipped);
             progress.checkpoint.done.clone_from(&outcome.skipped);
             let resumption = Resumption {
@@ -316,7 +324,8 @@ impl Produce {
                 records: Records::new(self, &encoding),
                 is_compacted: limits.as_ref().is_some_and(|limits| limits.is_compacted),
             };
-            // If this run continues an earlier one, `done` then has that run's records too.
+            // If this run continues an earlier one, it adds that run's records to `done`, also those that it finds in
+            // the topic. In a compacted topic, a record also counts as written if a later one with its key is found.
             stop.finish(resumption.run(progress)).await.unwrap_or_else(|| Err(interrupted()))?;
             outcome.skipped.clone_from(&progress.checkpoint.done);
         }
@@ -326,6 +335,7 @@ impl Produce {
         let mut run = Run { flags: self, config: &config, sending: &mut sending, limits, progress, has_begun: false };
         // `sent` is `Ok(true)` at the end of the input, and `Ok(false)` after a signal.
         let sent = run.send(reader, records, &mut stop).await;
+        // `has_begun` is true if this run has saved a checkpoint.
         let Run { progress, has_begun, .. } = run;
         // This waits for the records in flight. `settled` is the first failure among them.
         let (written, settled) = sending.finish(&mut stop).await;
@@ -336,7 +346,8 @@ impl Produce {
             if !outcome.is_unfinished {
                 progress.delete();
             } else if has_begun && !written.is_uncertain {
-                // Every record has a known outcome, so the next run need not search the topic.
+                // Every record has a known outcome, so the next run need not search the topic. `unlisted_from` has the
+                // offsets at which such a search would start.
                 progress.checkpoint.done.add_all(&written.positions);
                 progress.checkpoint.unlisted_from.clear();
                 progress.save();
@@ -354,6 +365,7 @@ impl Produce {
         // Ctrl-C is the usual end of a pipe, but it leaves a file incomplete.
         let is_redirected = self.files.is_empty() && Path::new("/dev/stdin").is_file();
         let has_file = is_redirected || self.files.iter().any(|path| path.is_file());
+        // `asked` is ready if a signal has arrived.
         outcome.is_interrupted = stop.asked().now_or_never().is_some() || matches!(sent, Ok(false));
         let interruption = matches!(sent, Ok(false) if has_file).then(interrupted);
         outcome.failure = sent.err().or(settled.err()).or(interruption);
@@ -376,6 +388,8 @@ impl Produce {
 
     /// The reader that splits the input into records: CSV rows, JSON values or lines.
     fn reader(&self, encoding: &Encoding, max_request_size: usize) -> Reader {
+        // Lines must be JSON if the value has a schema, or if a flag names a column. They are then read as `Text`,
+        // which also accepts CR as a line end and detects UTF-16 without a byte-order mark.
         let is_json = self.json_lines || encoding.encodes("value") || self.columns.names_columns();
         let content = if is_json { Content::Text } else { Content::Bytes };
         let framing = if self.csv {

@@ -77,13 +77,16 @@ pub(super) async fn run_selected(
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<Outcome, Failure> {
     // `pipe` notices a reader that exits early, such as `head`, so that records which it never read are not committed.
-    // With a count, the user has said how many records the reader takes.
+    // It is `None` for a terminal or a file, and also with a count: the user has then said how many records the reader
+    // takes.
     let mut pipe = Pipe::of_output().filter(|_| commits && ends.count.is_none());
     let mut silence = Silence::default();
+    // Whether this member has had no partitions for `WITHOUT_PARTITIONS`.
     let mut is_unassigned = false;
     let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
     let mut last_printed_at = Instant::now();
-    // The partitions from which a poll has returned records.
+    // The partitions from which a poll has returned records. Their positions may be beyond the last printed record, so
+    // `commit_positions` leaves them out.
     let mut touched = BTreeSet::new();
     // `stop.asked()` completes on a stop signal. `stop.finish` gives work a grace period after one, and returns `None`
     // if that is not enough.
@@ -121,6 +124,7 @@ pub(super) async fn run_selected(
         }
 
         let mut buffer = Vec::new();
+        // For each partition, the offset after the last record that was printed from this poll.
         let mut printed: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
         let mut result = Ok(());
         let mut has_reader_left = false;
@@ -147,7 +151,8 @@ pub(super) async fn run_selected(
                 }
             }
 
-            // The first records are written one at a time, so that a reader which wants only those is not given more.
+            // `takes_one` is true for the first ten writes. They have one record each, so that a reader which wants
+            // only those is not given more.
             if let Some(pipe) = pipe.as_mut().filter(|pipe| pipe.takes_one()) {
                 let written = stop.finish(write(std::mem::take(&mut buffer))).await.unwrap_or(Ok(false));
                 // This record has not reached the reader, so it is not committed.
@@ -156,6 +161,7 @@ pub(super) async fn run_selected(
                     has_reader_left = true;
                     break;
                 }
+                // This waits a moment for the reader to exit. The record counts as read even if it does.
                 has_reader_left = pipe.is_closed_after_write().await;
             }
 
@@ -167,6 +173,7 @@ pub(super) async fn run_selected(
             }
         }
 
+        // The buffer is empty if nothing was printed, or if each record has been written alone.
         let is_batch = !buffer.is_empty();
         match stop.finish(write(buffer)).await {
             // The write returns false if the reader has closed the pipe.
@@ -178,6 +185,7 @@ pub(super) async fn run_selected(
             }
         }
 
+        // A reader that exits after a write of several records may have read any part of them, so none is committed.
         if let Some(pipe) = pipe.as_mut().filter(|_| is_batch)
             && pipe.is_closed_after_write().await
         {
@@ -242,6 +250,7 @@ pub(super) async fn run_selected(
         if is_unassigned && !was_unassigned {
             terminal::warn("no partitions are assigned to this consumer: other members of the group have them");
         }
+        // Without partitions, `are_reached` would never find the ends.
         if is_unassigned && ends.at_present_end {
             break Ok(());
         }
@@ -254,6 +263,7 @@ pub(super) async fn run_selected(
         let closed = consumer.close().await;
         kept.and(closed.map_err(Failure::from))
     };
+    // A stop signal may cut the last commit and the close short, which is not reported as a failure.
     let ended = stop.finish(ended).await.unwrap_or(Ok(()));
     result.and(ended).map(|()| outcome)
 }
@@ -268,7 +278,7 @@ struct Silence {
 }
 
 impl Silence {
-    /// Warns once the polls have brought neither records nor any response for `waiting::SILENCE`.
+    /// Warns when the polls have brought neither records nor any response for `waiting::SILENCE`.
     fn after_poll(&mut self, consumer: &Consumer, is_empty: bool) {
         let responses = consumer.admin().traffic().responses.value();
         let is_silent = std::mem::replace(&mut self.responses, responses) == responses && is_empty;
@@ -305,7 +315,7 @@ async fn commit_positions(
     Ok(())
 }
 
-/// The present ends of partitions that have none yet.
+/// Adds to `ends` the current end offset of each assigned partition that has no end yet.
 pub(super) async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Result<(), Failure> {
     let new: Vec<TopicPartition> =
         consumer.assignment().into_iter().filter(|partition| !ends.offsets.contains_key(partition)).collect();
@@ -323,7 +333,7 @@ impl Ends {
             || self.times_ms.as_ref().is_some_and(|times| !times.contains(&record.timestamp_ms))
     }
 
-    /// A partition ends at its first record that is too young.
+    /// Ends a partition at its first record whose timestamp is `before_ms` or later.
     fn note(&mut self, record: &ConsumerRecord) {
         if self.before_ms.is_some_and(|end| record.timestamp_ms >= end) {
             let end = self.offsets.entry(record.partition.clone()).or_insert(record.offset);

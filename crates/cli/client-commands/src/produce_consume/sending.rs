@@ -61,11 +61,12 @@ pub struct Sending {
 
 impl Sending {
     /// Sends to this topic.
-    /// With `is_patient`, which means that the user has set a timeout, it waits for a missing topic.
+    /// With `is_patient`, it waits for a missing topic even if the brokers will not create it.
     pub fn new(config: ProducerConfig, topic: String, is_patient: bool) -> Result<Sending, Failure> {
         let lookup_timeout = config.max_block.min(MAX_LOOKUP_TIMEOUT);
         let producer = Producer::new(config)?;
         if is_patient {
+            // A background task prints the cause once if no bootstrap address accepts connections.
             warn_while_unreachable(&producer.admin());
         }
         Ok(Sending {
@@ -118,6 +119,7 @@ impl Sending {
         let missing_partition = |count: usize| {
             record.partition.filter(|partition| !usize::try_from(*partition).is_ok_and(|index| index < count))
         };
+        // The partitions are counted before the first record, and again if the topic may have grown to have this one.
         if self.partitions == 0 || missing_partition(self.partitions).is_some() {
             self.find_topic().await?;
         }
@@ -133,7 +135,8 @@ impl Sending {
         };
         let delivery = match missing_partition(self.partitions) {
             None => self.producer.send(sent).await?,
-            // The producer refreshes its metadata, in case the topic has just grown.
+            // The topic may have just grown, so the producer gets a short time to refresh its metadata. Without the
+            // timeout, it would wait `max.block.ms` for a partition that does not exist.
             Some(number) => match timeout(APPEARS_WITHIN, self.producer.send(sent)).await {
                 Ok(sent) => sent?,
                 Err(_) => return Err(Failure::new(no_partition(&self.topic, number, self.partitions))),
@@ -243,6 +246,7 @@ impl Sending {
     /// Like [`Self::end`], with the positions of the written records.
     pub(super) async fn finish(mut self, stop: &mut Stop) -> (Written, Result<(), Failure>) {
         if let Some(settled) = stop.finish(self.settle_all()).await {
+            // Every record has its outcome already, so it does not matter if a signal cuts the close short.
             stop.finish(self.producer.close()).await;
             return (self.written, settled);
         }

@@ -32,6 +32,7 @@ pub async fn run(
     mut is_idle: impl AsyncFnMut(&ShareConsumer, Duration) -> Result<bool, Failure>,
     mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
 ) -> Result<Outcome, Failure> {
+    // A stop signal is a normal end here, so `is_interrupted` stays false.
     let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
     // `stop.asked()` completes on a stop signal. `stop.finish` gives work a grace period after one, and returns `None`
     // if that is not enough.
@@ -45,6 +46,8 @@ pub async fn run(
             let mut text = Vec::new();
             let mut printed = Vec::new();
             let next = async {
+                // The poll waits for up to `POLL`. A fetch may acquire more records than it requests, and those beyond
+                // `left` are released without being printed.
                 for record in consumer.poll_at_most(left, POLL).await?.into_iter().take(left) {
                     printed.push((print(&record, &mut text).await?, record));
                 }
@@ -64,11 +67,13 @@ pub async fn run(
                 result = next => result,
             };
 
-            // `write` returns false if the reader has closed the pipe. The records then stay unacknowledged.
+            // `write` returns false if the reader has closed the pipe. That, or a write that outlasts the grace period,
+            // sets `unread`, and the records stay unacknowledged.
             outcome.unread = !stop.finish(write(text)).await.unwrap_or(Ok(false))?;
             if !outcome.unread && !printed.is_empty() {
                 outcome.printed += printed.len() as u64;
                 printed.into_iter().for_each(acknowledge);
+                // The records are already printed, so a failed commit is only a warning. They may be delivered again.
                 if let Some(Err(error)) = stop.finish(consumer.commit()).await {
                     terminal::warn(&error.to_string());
                 }

@@ -27,8 +27,9 @@ enum Part {
 }
 
 impl Template {
-    /// Reads a format.
+    /// Splits the value of `--format` into literal text and placeholders. The error is a message for the user.
     pub(crate) fn parse(text: &str) -> Result<Template, String> {
+        // These words would be valid formats, which print only the word itself for each record.
         if ["csv", "json", "jsonl"].contains(&text) {
             return Err("a format has placeholders such as %s; for CSV or JSON, use --csv or --json".to_owned());
         }
@@ -81,7 +82,8 @@ impl Template {
         [Part::Key, Part::Value].map(|part| self.0.contains(&part))
     }
 
-    /// What is printed of this record, with these texts for its key and value. `append` writes them and the headers.
+    /// Appends the formatted record to `output`, with these texts for its key and value. `append` writes them and the
+    /// headers.
     pub(crate) fn render(
         &self,
         record: &ConsumerRecord,
@@ -135,7 +137,7 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
     }
 }
 
-/// Text with these escapes, as separators are given.
+/// Resolves the backslash escapes of a format in another text, such as a separator.
 pub fn unescaped(text: &str) -> Result<String, String> {
     let mut plain = Vec::new();
     let mut rest = text.chars();

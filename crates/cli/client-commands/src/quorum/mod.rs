@@ -57,6 +57,7 @@ impl Quorum {
 
 impl Describe {
     fn run(&self, connect: &Connect) -> Result<ExitCode, Failure> {
+        // `run` connects to the cluster, and prints the returned report as text or, with `--json`, as JSON.
         connect.run(async |admin: Admin| {
             let quorum = match admin.describe_quorum().await {
                 Ok(quorum) => quorum,
@@ -64,6 +65,7 @@ impl Describe {
             };
             let mut report = Report::new();
             add_to_report(&mut report, &quorum);
+            // `set` adds a member to the JSON form only.
             report.set("leader", quorum.leader);
             report.set("leader_epoch", quorum.leader_epoch);
             report.set("high_watermark", quorum.high_watermark);
@@ -72,6 +74,7 @@ impl Describe {
                 "observers",
                 quorum.observers.iter().map(|observer| document(&quorum, observer)).collect::<Vec<_>>(),
             );
+            // `nodes` has the endpoints of the voters.
             let nodes = quorum.nodes.iter().map(|node| {
                 let listeners = node.listeners.iter();
                 let listeners: Vec<Value> =
@@ -92,6 +95,7 @@ async fn explained(admin: &Admin, error: AdminError) -> Failure {
         return error.into();
     }
     let admin = admin.within(DIAGNOSIS_TIMEOUT.min(admin.timeout()));
+    // This connects to each unfenced broker. If that fails too, the original error is reported.
     let Ok(nodes) = Nodes::read(&admin, STYLE).await else { return error.into() };
     match nodes.explain(&admin, &error, STYLE).await {
         Some(finding) => Failure::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy)),
@@ -118,6 +122,7 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
             member.directory_id.to_string(),
         ]);
     }
+    // The second argument is printed instead of a table without rows.
     report.table(&table, "nobody");
 }
 

@@ -45,6 +45,7 @@ impl Add {
     /// Adds the controller as a voter. A rejection is turned into its likely cause and remedy.
     pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
+        // This tells a DUPLICATE_VOTER that this command has caused from one for a node that was a voter all along.
         let was_voter = is_voter(admin, id, directory).await;
         let add = || admin.add_raft_voter(id, directory, &endpoints);
         let Err(Rejection { error, was_lagging }) = change_until_timeout(admin.timeout(), add).await else {
@@ -54,7 +55,8 @@ impl Add {
         if !was_voter && error.code() == Some(ErrorCode::DuplicateVoter) && is_voter(admin, id, directory).await {
             return Ok(report("added", id, directory));
         }
-        // The leader checks the lag only after it has reached the controller, so the address is right.
+        // The leader checks the lag only after it has reached the controller, so an attempt that failed for the lag
+        // shows that the address is right. If the node is a voter by now, the lag does not explain the last timeout.
         Err(if was_lagging && is_transient(&error) && !is_voter(admin, id, directory).await {
             Failure::new(format!(
                 "controller {id} has not caught up with the leader within {:?}: check that `vltava quorum describe` \
@@ -72,7 +74,8 @@ impl Add {
             && let Ok(old) = directory_of(admin, id).await
             && old != directory
         {
-            // The node id is a voter with another directory id, as after its disk was replaced.
+            // The node id is a voter with another directory id, as after its disk was replaced. The steps are the
+            // commands that remove the old voter and add this one.
             let steps = replacement_steps(id);
             Failure::new(format!("the directory id of voter {id} has changed from {old} to {directory}: {steps}"))
         } else {
@@ -101,6 +104,7 @@ where
         if !is_transient(&error) || began.elapsed() >= timeout {
             return Err(Rejection { error, was_lagging });
         }
+        // A short wait is not reported. `report` prints at most one line a minute.
         if began.elapsed() >= terminal::waiting::SILENCE {
             terminal::waiting::report(&format!("the voters cannot be changed yet: {error}"));
         }
@@ -169,7 +173,7 @@ pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> 
     }
 }
 
-/// False also if the quorum cannot be described.
+/// Whether this node is a voter with this directory id. It is false if the quorum cannot be described.
 async fn is_voter(admin: &Admin, id: NodeId, directory: Uuid) -> bool {
     let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
     voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory))

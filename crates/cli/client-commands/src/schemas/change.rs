@@ -62,13 +62,17 @@ impl Check {
     /// Returns the report, and whether the schema is compatible.
     pub(super) async fn run(self, client: &Client) -> Result<Verdict, Failure> {
         let definition = self.schema.read()?;
-        // `version` is `None` without `@VERSION`. The registry then checks against those that registering would.
+        // `version` is `None` without `@VERSION`, and also for `@latest`. The registry then checks against the versions
+        // that a registration would check.
         let (subject, version) = subject_and_version(&self.subject);
         let includes_deleted = false;
-        let is_new = match client.versions(subject, includes_deleted).await {
-            Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) if !self.must_exist => true,
-            found => found?.is_empty(),
+        let versions = match client.versions(subject, includes_deleted).await {
+            Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) if !self.must_exist => Vec::new(),
+            found => found?,
         };
+        let is_new = versions.is_empty();
+        // `@latest` needs its number, because without one a transitive level checks all versions.
+        let version = if self.subject.ends_with("@latest") { versions.into_iter().max() } else { version };
         let (is_valid, is_compatible, messages) =
             match client.check(subject, version, &definition, self.schema.normalize).await {
                 Err(Error::Registry { code: INVALID_SCHEMA, message, .. }) => (false, false, vec![message]),
@@ -123,7 +127,7 @@ impl Config {
         let subject = self.subject.as_deref();
         // READONLY blocks changes of the configuration, so it is set last and removed first.
         let mode = self.mode.map(|mode| mode.to_uppercase());
-        // Without `force`, the registry rejects IMPORT if there are subjects.
+        // Without `force`, the registry rejects IMPORT if the subject or the context has versions that are not deleted.
         let force = false;
         if let Some(mode) = mode.as_deref().filter(|mode| *mode != "READONLY") {
             client.set_mode(subject, mode, force).await?;
@@ -139,7 +143,9 @@ impl Config {
             client.set_mode(subject, mode, force).await?;
         }
 
-        // With `false`, these lookups return only the subject's own setting, and with `true` also an inherited one.
+        // The registry rejects the deletion of a setting that the subject does not have, so each is looked up first.
+        // With `false`, a lookup returns only the subject's own setting, and with `true` also an inherited one.
+        // `--reset` requires a subject.
         if self.reset && client.mode(subject, false).await?.is_some() {
             client.delete_mode(subject.unwrap_or_default()).await?;
         }
@@ -149,12 +155,14 @@ impl Config {
 
         let config = client.config(subject, true).await?;
         let mode = client.mode(subject, true).await?;
+        // The registry's API takes the level as `compatibility`, but returns it as `compatibilityLevel`.
         let level = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
 
         let mut report = Report::new();
         let policy = config.as_ref().and_then(|config| config.get("compatibilityPolicy")?.as_str());
         let policy = policy.map(|policy| format!(", policy {policy}")).unwrap_or_default();
         report.line(format!("compatibility {}, mode {}{policy}", dash(level), dash(mode.as_ref())));
+        // These fields are the output of `--json`.
         report.set("subject", subject);
         report.set("config", config);
         report.set("mode", mode);
@@ -200,7 +208,8 @@ impl Delete {
     /// Deletes `SUBJECT` or `SUBJECT@VERSION`, and returns the numbers of the deleted versions.
     async fn delete(&self, client: &Client, name: &str) -> Result<Vec<i32>, Error> {
         let (subject, mut version) = subject_and_version(name);
-        // `@latest` is resolved to a number first, because after the soft delete, another version is the latest.
+        // This case is `SUBJECT@latest`. It is resolved to a number first, because after the soft delete, another
+        // version is the latest.
         if subject != name && version.is_none() {
             let includes_deleted = false;
             version = Some(client.version(subject, None, includes_deleted).await?.version);

@@ -40,7 +40,8 @@ impl Registry {
     }
 }
 
-/// The registry that the settings name.
+/// The registry that the settings name. `settings.registry` has the keys of the registry's client, and `settings.pairs`
+/// those of the Kafka client.
 pub(crate) fn named(settings: &Settings) -> Result<Option<Client>, Failure> {
     pairs::value(&settings.registry, URL_KEY).map(|urls| client(settings, urls)).transpose()
 }
@@ -107,7 +108,8 @@ fn inherited<'a>(settings: &'a Settings, urls: &str) -> Option<Inherited<'a>> {
     Inherited::of(settings, URL_KEY, &urls)
 }
 
-/// Adds the CA and the login of the Kafka connection, unless the registry has its own.
+/// Adds the CA and the login of the Kafka connection, unless the registry has its own. A login is a client certificate,
+/// a password or a token. Fails if the certificate cannot be loaded or no credential can be obtained.
 fn inherit(options: &mut ClientOptions, inherited: &Inherited<'_>) -> Result<(), Failure> {
     let has_store = |prefix: &str| options.ssl.keys().any(|key| key.starts_with(prefix));
     let has_trust = has_store("ssl.truststore.");
@@ -116,6 +118,8 @@ fn inherit(options: &mut ClientOptions, inherited: &Inherited<'_>) -> Result<(),
         has_store("ssl.keystore.") || options.credentials.is_some() || options.urls.iter().any(|url| url.contains('@'));
 
     if !has_trust {
+        // These keys include `ssl.endpoint.identification.algorithm`, which the registry may have without a trust
+        // store.
         for (key, value) in inherited.trust() {
             options.ssl.entry(key).or_insert(value);
         }

@@ -57,7 +57,8 @@ impl Diff {
         let old = old.schema();
         let new = new.schema();
 
-        // The texts are compared as the registry would store them, without normalization (`false`).
+        // The texts are compared as the registry would store them, without normalization (`false`). `readable` puts
+        // each JSON member on its own line, so that a comparison by lines can show what has changed.
         let [old_text, new_text] =
             [old, new].map(|schema| file::readable(schema.schema_type(), &schema.stored_text(false)));
         let lines = hunks(&edits(&old_text, &new_text));
@@ -67,12 +68,16 @@ impl Diff {
         for line in lines.iter() {
             report.line(line);
         }
+        // An empty line separates the changed lines from the compatibility results.
         report.line(if lines.is_empty() { "the texts are the same" } else { "" });
         report.set("lines", lines);
 
         for (name, level, direction) in
             [("backward", Level::Backward, Direction::Backward), ("forward", Level::Forward, Direction::Forward)]
         {
+            // `Backward` checks that the new schema can read data that was written with the old one, and `Forward` the
+            // reverse. The policy affects only JSON Schema: with `Strict`, the reader must accept every valid document
+            // of the writer.
             let violations = new.check(old, direction, Policy::Strict)?;
             // A violation fails the command only in a direction that `--require` covers.
             has_passed &=
@@ -100,6 +105,7 @@ impl Diff {
             // A version that is named by its number may be soft-deleted.
             let found = client.version(subject, version, version.is_some()).await;
             let found = found.map_err(|error| Failure::new(format!("there is no such file, and {error}")))?;
+            // `resolve` fetches the references. One that names no context is looked up in the context of the subject.
             return Ok(client.resolve(found.definition, Some(subject)).await?);
         }
         let mut definition = file::read(Path::new(name), self.schema_type)?;

@@ -39,6 +39,7 @@ pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Defin
     let is_input = file.as_os_str() == "-";
     // `secret_bytes` is the reader that takes `-` for standard input.
     let bytes = if is_input { input::secret_bytes(file)? } else { input::bytes(file, MAX_SCHEMA_BYTES)? };
+    // `document` decodes the text, and drops a NUL or end-of-file character that an editor has left at its end.
     let text = input::document(&bytes).map_err(|error| Failure::new(error).about(file.display()))?;
     let schema_type = schema_type.unwrap_or_else(|| detect(file, &text));
     // Registries accept comments in Avro and Protobuf schemas only.
@@ -57,8 +58,10 @@ fn detect(file: &Path, text: &str) -> SchemaType {
         _ if has_extension("proto") => SchemaType::Protobuf,
         // An array at the top is an Avro union.
         Ok(schema) if schema.is_array() || is_avro(&schema) => SchemaType::Avro,
+        // Avro schemas and JSON Schemas are JSON. Text that does not even start like JSON can only be Protobuf.
         Err(_) if !text.trim_start().starts_with(['{', '[', '"']) => SchemaType::Protobuf,
-        // Avro's parser then accepts the text, or reports the error in its own terms.
+        // This is invalid JSON that resembles an Avro record. Avro's parser accepts it, or reports the error in its
+        // terms.
         Err(_) if text.contains("\"record\"") && text.contains("\"fields\"") => SchemaType::Avro,
         _ => SchemaType::Json,
     }

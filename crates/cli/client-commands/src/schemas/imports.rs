@@ -18,7 +18,7 @@ pub(crate) struct Imports {
     files: Vec<Import>,
     /// The names that the schema itself imports.
     direct: Vec<String>,
-    /// The paths that were visited. The compiler reports a cycle.
+    /// The import names that were visited. Skipping them ends a cycle, which the compiler then reports.
     seen: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ impl Imports {
         let mut imports = Imports::default();
         if definition.schema_type == SchemaType::Protobuf {
             let file = std::path::absolute(file)?;
-            // The compiler reports a syntax error, and it also accepts a descriptor in Base64.
+            // An error is left to the compiler, which reports bad syntax and also accepts a descriptor in Base64.
             imports.direct = formats::protobuf::imports(&definition.schema).unwrap_or_default();
             // The schema is both the root and the importer, at depth 0.
             imports.add_all(&imports.direct.clone(), &file, &file, 0)?;
@@ -44,11 +44,13 @@ impl Imports {
 
     /// Reads the files with these names, and those that they import. `root` is the schema's file, and `importer` is the
     /// file whose imports `names` are.
+    /// `depth` counts the imports that lead from `root` to `importer`.
     fn add_all(&mut self, names: &[String], root: &Path, importer: &Path, depth: usize) -> Result<(), Failure> {
         for name in names {
             if self.seen.contains(name) {
                 continue;
             }
+            // These are the limits of the schema compiler on the references of one schema.
             if self.seen.len() >= MAX_REFERENCES || depth >= MAX_REFERENCE_DEPTH {
                 let limits = format!("{MAX_REFERENCES} files or {MAX_REFERENCE_DEPTH} levels");
                 return Err(Failure::new(format!("the imports exceed the limit of {limits}")));
@@ -57,6 +59,7 @@ impl Imports {
 
             let path = find(name, root, importer)?;
             let text = super::file::read(&path, Some(SchemaType::Protobuf))?.schema;
+            // The list omits built-in files, such as `google/protobuf/timestamp.proto`, which need no reference.
             let imports = formats::protobuf::imports(&text).map_err(|error| Failure::from(error).about(name))?;
             self.add_all(&imports, root, &path, depth + 1)?;
             self.files.push(Import { name: name.clone(), text, imports });

@@ -51,8 +51,10 @@ impl Schemas {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Schemas { registry, connect, verb } = self;
+        // `export` has no text form, because its output is the file that `import` reads.
         let as_json = connect.json || matches!(verb, Verb::Export(_));
-        // The client is made on demand, because `diff` of two files needs no registry.
+        // The client is made on demand, because `diff` of two files needs no registry. `required` fails if no registry
+        // is known, and `&[]` adds no settings to those of the command.
         let client = || connection::required(&registry.settings(&connect, &[])?);
         let work = async {
             let report = match verb {
@@ -69,7 +71,9 @@ impl Schemas {
             // Only `check` and `diff` can reject a schema.
             Ok((report?, true))
         };
+        // `explained` prints `WAITING` if the registry takes long to respond.
         let (report, has_passed) = block_on(terminal::waiting::explained(connection::WAITING, work))?;
+        // `code` is 1 if the report has recorded a failure.
         let code = report.print(as_json)?;
         Ok(if has_passed { code } else { ExitCode::from(INCOMPATIBLE) })
     }

@@ -28,6 +28,8 @@ pub(super) struct List {
 }
 
 impl List {
+    /// Lists the registry's subjects, or the versions of the subjects that were named. The report has both output
+    /// forms: `line` and `table` add to the text, and `set` adds a field to the JSON document.
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
         let mut report = Report::new();
         if self.subjects.is_empty() {
@@ -51,6 +53,7 @@ impl List {
             }
         }
 
+        // The second argument is printed instead of a table without rows.
         report.table(&table, "no versions");
         report.set("versions", versions);
         Ok(report)
@@ -92,6 +95,8 @@ impl Get {
         };
         let mut report = Report::new();
         // The text output is the schema alone, so that it can be saved to a file. JSON has all fields of the response.
+        // `readable` indents a schema that is JSON. `terminal::data` escapes control characters, but only on a
+        // terminal.
         report.data(terminal::data(&readable(definition.schema_type, &definition.schema)));
         if let Value::Object(fields) = document {
             for (key, value) in fields {

@@ -39,6 +39,7 @@ pub(super) struct Export {
 }
 
 impl Export {
+    /// Reads all versions, including soft-deleted ones, and the settings. The report's JSON document is the export.
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
         // The prefix `:*:` selects the subjects of all contexts.
         let with_deleted = true;
@@ -46,6 +47,7 @@ impl Export {
         let mut versions = Vec::new();
         for subject in &subjects {
             // Older registries do not mark the versions that are deleted, so the live ones (`false`) are listed too.
+            // That request returns 404 for a subject without a live version.
             let live = found(client.versions(subject, false).await)?.unwrap_or_default();
             for number in client.versions(subject, with_deleted).await? {
                 let mut version = client.version(subject, Some(number), with_deleted).await?;
@@ -178,6 +180,7 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
         };
         let theirs = text(other).await;
         let ours = text(definition.clone()).await;
+        // A schema that cannot be resolved or parsed has no text, and counts as a conflict.
         if theirs.is_none() || theirs != ours {
             return conflict(format!("the id {id} belongs to another schema"));
         }
@@ -210,6 +213,7 @@ fn target(subject: &str, reference: &Reference) -> String {
     let context = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
     let context = context.filter(|_| !reference.subject.starts_with(":."));
     let prefix = context.map(|(context, _)| format!(":.{context}:")).unwrap_or_default();
+    // `:.:` names the default context, whose subjects have no prefix.
     format!("{prefix}{}@{}", reference.subject.trim_start_matches(":.:"), reference.version)
 }
 

@@ -96,8 +96,8 @@ impl Add {
         Ok(report)
     }
 
-    /// Writes the new host's directory as a copy of the first broker that is not revoked. The copy gets its own
-    /// addresses, node id and certificates.
+    /// Writes the new host's directory as a copy of the *model*, the first broker whose certificates are not revoked.
+    /// The copy gets its own addresses, node id and certificates. `settings` are the pairs of `--set`.
     fn write(&self, site: &Site, hosts: &[Host], settings: &Pairs) -> Result<(), Failure> {
         let (active, _) = certificates::active_and_revoked(site)?;
         let Some(model) = active.iter().find(|host| host.has_role("broker")) else {
@@ -110,6 +110,7 @@ impl Add {
         // The bundle has the model's files for each part.
         let mut bundle = model.bundle(&Part::ALL)?;
         for (part, own_properties) in &mut parts {
+            // This replaces the host name in the listeners and the advertised addresses.
             properties::move_listeners(own_properties, &model.name, &self.host);
             let own_files = bundle.entry(*part).or_default();
             // `PUBLIC` is a certificate from a company's CA. It names the model's host, so it cannot be copied.
@@ -118,9 +119,11 @@ impl Add {
             }
 
             if *part == Part::Node {
+                // This sets `node.id`, and removes the controller role and its listeners if the model has them.
                 properties::make_broker(own_properties, highest_id.saturating_add(1));
                 let workers = host::list(own_properties, CONSOLE_CONNECT_URL);
-                // The console tries the workers in their order, so the new host's own worker comes first.
+                // The web console tries the Connect workers in the order of this list, so the new host's own worker
+                // comes first.
                 if workers.contains(&properties::worker_url(&model.name).as_str()) {
                     let urls = format!("{},{}", properties::worker_url(&self.host), workers.join(","));
                     properties::set(own_properties, CONSOLE_CONNECT_URL, &urls);
@@ -131,6 +134,8 @@ impl Add {
                 }
                 // `apply` sets the keys, and returns a file for each secret among them.
                 own_files.extend(properties::apply(own_properties, settings)?);
+                // `validate` fails if no node would start with these properties, and warns only about the keys of
+                // `--set`.
                 for warning in properties::validate(own_properties, settings)?.iter() {
                     terminal::warn(warning);
                 }
@@ -139,11 +144,14 @@ impl Add {
 
         let host = Host { name: self.host.clone(), directory: site.directory.join(&self.host), parts };
         let id = host.node_id()?;
+        // The id can be taken only if `--set` has chosen it.
         if let Some(other) = hosts.iter().find(|other| other.node_id().ok() == Some(id)) {
             return Err(Failure::usage(format!("{} has the node.id {id} already", other.name)));
         }
 
         let signer = Signer::open(site)?;
+        // `signer` is the site's CA. The closure issues each certificate that the host's parts need, and returns its
+        // PEM file.
         write_host(site, &host, bundle, |identity| signer.issue(&host.name, identity))
     }
 }

@@ -272,16 +272,18 @@ impl<'a> Signer<'a> {
         let issued = self.authority.issue(&Request {
             common_name: name,
             organization: Some(ORGANIZATION),
+            // A server's certificate is valid for its owner's host name, and a client's certificate names no host.
             hosts: if purpose == Purpose::Client { Vec::new() } else { vec![owner.to_owned()] },
             purpose,
             validity: validity(CERTIFICATE_DAYS),
         })?;
         let chain = certificate_pem(self.authority.certificate());
         let pem = format!("{}{}{chain}", issued.key_pem, issued.certificate_pem).into_bytes();
-        // A company's intermediate may have name constraints that exclude the host.
+        // If the CA is a company's intermediate CA, its name constraints may exclude the host. A client's certificate
+        // names no host, so it is not checked.
         if purpose != Purpose::Client {
-            // This makes a TLS handshake in memory that trusts only the CA. `None` skips the comparison with a host
-            // name.
+            // This makes a TLS handshake in memory that trusts only the CA, and so verifies the chain. `None` skips the
+            // comparison with a host name.
             check_key(&pem, Some(chain.as_bytes()), None).map_err(|reason| {
                 let remedy =
                     "use a host name that the CA's name constraints permit, or a new directory with another CA";
@@ -304,7 +306,7 @@ impl<'a> Signer<'a> {
     }
 
     /// One of an owner's certificates, without a key, if all of them are revoked.
-    /// `None` also if the owner has no certificate on record.
+    /// `None` also if this copy of the directory has issued none to the owner.
     pub(super) fn revoked_certificate(&self, owner: &str) -> Result<Option<Vec<u8>>, Failure> {
         let Revocations(list) = Revocations::read(self.site)?;
         if !self.issued_to(owner)?.iter().all(|serial| list.contains(serial)) {

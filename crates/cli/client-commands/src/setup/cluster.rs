@@ -87,7 +87,8 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// No profile and no variable applies, so the requests go to this site's brokers. It needs a runtime.
+    /// Creates an admin client for these hosts with the site's certificates. It ignores profiles and environment
+    /// variables, so the requests go to this site's brokers. It must be called within a Tokio runtime.
     pub(super) fn connect(site: &'a Site, hosts: &[Host]) -> Result<Cluster<'a>, Failure> {
         let path = |file: &str| site.private(file).to_string_lossy().into_owned();
         let settings = [
@@ -148,7 +149,8 @@ impl<'a> Cluster<'a> {
 
     /// Waits until no partition and no majority of the quorum depends on a node. Returns the remaining warnings.
     pub(super) async fn wait_until_safe_to_stop(&self, id: NodeId, limit: Duration) -> Result<Vec<Finding>, Failure> {
-        // As warnings, the outages that no wait can avoid end the wait at once.
+        // `Severity::Warning` is the severity for outages that no wait can avoid. Only errors prolong the wait, so the
+        // caller gets those outages as warnings.
         wait_for(&format!("node {id} to be safe to stop"), limit, async || {
             let examined = health::safe_to_stop::examine(&self.admin, id, Severity::Warning, STYLE).await;
             let findings = examined.map_err(read_failure)?;
@@ -160,18 +162,21 @@ impl<'a> Cluster<'a> {
         .await
     }
 
-    /// Creates the user `admin` if it is missing, and returns whether it was. An existing password stays.
+    /// Creates the SCRAM user `admin` if it is missing, with the password that the site's private directory has for it.
+    /// Returns true if it has done so. An existing password stays.
     pub(super) async fn add_missing_admin(&self) -> Result<bool, Failure> {
         // An empty list of names requests all users.
         let users = self.admin.describe_scram_credentials(Vec::<String>::new()).await?;
         if users.contains_key(ADMIN_USER) {
             return Ok(false);
         }
-        // A new cluster gets its ACLs after this user. In any other, someone may have deleted it for a leaked password.
+        // A new cluster gets its ACLs after this user, so it has none yet. In any other cluster, someone may have
+        // deleted the user because its password has leaked.
         let is_new_cluster = self.admin.describe_acls(&AclFilter::default()).await?.is_empty();
 
         let file = self.site.private(ADMIN_PASSWORD);
         let password = terminal::password::in_file(&file)?.into();
+        // `iterations: None` selects the default of 4096.
         let change = ScramChange::Set { mechanism: ScramMechanism::Sha512, password, iterations: None };
         for outcome in self.admin.alter_scram_credentials([(ADMIN_USER.to_owned(), change)]).await.into_values() {
             outcome?;

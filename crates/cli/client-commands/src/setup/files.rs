@@ -13,7 +13,7 @@ use terminal::exit::Failure;
 /// The contents of the files of one directory, by name.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
-/// Who may read a file besides its owner.
+/// Who may read a file. Its owner always may.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Readers {
     Owner,
@@ -92,8 +92,9 @@ pub(super) fn write(path: &Path, content: &[u8], readers: Readers) -> Result<(),
     rename(&staged, path)
 }
 
-/// Writes the next version of a file beside it, under a hidden name. The caller must hold a lock.
-/// Returns that name's path, which `rename` puts in place.
+/// Writes the next version of a file beside it under a hidden name, and flushes it to disk. Returns that path, which
+/// the caller passes to `rename`. The hidden name is always the same, so the caller must hold a lock that keeps other
+/// commands from writing this file.
 pub(super) fn stage(path: &Path, content: &[u8], readers: Readers) -> Result<PathBuf, Failure> {
     let staged = staging_path(path);
     // A killed command may have left one behind.

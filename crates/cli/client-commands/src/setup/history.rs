@@ -1,4 +1,5 @@
-//! Notices that a directory is an older copy, before it undoes a later deployment.
+//! Notices that a directory of `vltava setup` is an older copy, before it undoes a later deployment. That directory has
+//! the configuration and the keys of a cluster, and a *deployment* copies them to the cluster's hosts.
 //!
 //! Each deployment that changes something gets a random id. The directory lists the id first, then every host stores it
 //! in its [`Stamp`], and only then does a file change. So a directory that lacks a host's id has missed a deployment,
@@ -157,7 +158,7 @@ impl Stamps {
         Ok(found)
     }
 
-    /// Those of the deployments that this directory has missed.
+    /// The stamps of this cluster whose deployments this directory has missed, with their hosts.
     fn missed(&self, site: &Site) -> Result<Vec<(&str, &Stamp)>, Failure> {
         let history = History::read(site)?;
         let mut missed = self.of_own_cluster(site)?;
@@ -175,6 +176,7 @@ impl Stamps {
     pub(super) fn require_newest(&self, site: &Site) -> Result<(), Failure> {
         let missed = self.missed(site)?;
         let Some((name, stamp)) = missed.iter().max_by_key(|(_, stamp)| stamp.time) else { return Ok(()) };
+        // `argument` is the directory's path, quoted for a shell.
         let directory = site.argument();
         Err(Failure::all([
             format!(
@@ -226,9 +228,12 @@ impl Stamps {
         if known.len() > count { history.save(site) } else { Ok(()) }
     }
 
-    /// Lists a new deployment in the directory, and returns the stamp for the hosts. The missed deployments count as
-    /// overwritten from now on. Without changes, the other copies stay usable: the result is `None`, or the present
-    /// deployment with further certificates.
+    /// Lists a new deployment in the directory, and returns the stamp that the caller must store on the hosts. Its new
+    /// id makes all other copies outdated. `has_changes` is true if the deployment changes anything on a host.
+    ///
+    /// If nothing changes and all hosts have this copy's last deployment and its revoked hosts, no deployment is
+    /// listed, so the other copies stay usable. The result is then `None`, or the present stamp with further
+    /// certificates.
     pub(super) fn begin_deployment(&self, site: &Site, has_changes: bool) -> Result<Option<Stamp>, Failure> {
         self.learn_certificates(site)?;
         let mut history = History::read(site)?;
@@ -236,11 +241,13 @@ impl Stamps {
         let is_current =
             |stamp: &Stamp| history.ids.last() == Some(&stamp.id) && stamp.revoked_hosts == own.revoked_hosts;
         if !has_changes && self.0.values().all(|stamp| stamp.as_ref().is_some_and(is_current)) {
-            // Nothing changes on the hosts. A stamp that lacks certificates gets them under its present id.
+            // The caller stores one stamp on all hosts, so one host that lacks certificates is enough. The id stays.
             let incomplete = self.0.values().flatten().find(|stamp| stamp.issued != own.issued);
             return Ok(incomplete.map(|stamp| Stamp { issued: own.issued, ..stamp.clone() }));
         }
 
+        // The caller gets here with missed deployments only under `--overwrite-newer`. Listing their ids keeps a host
+        // that still has one of them from blocking this copy later.
         let overwritten: BTreeSet<&String> = self.missed(site)?.into_iter().map(|(_, stamp)| &stamp.id).collect();
         history.ids.extend(overwritten.into_iter().cloned());
         let id = format!("{:032x}", u128::from_be_bytes(Random::system().next_16()));

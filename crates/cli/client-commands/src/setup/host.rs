@@ -80,6 +80,8 @@ pub(super) fn name(text: &str) -> Result<String, String> {
         let has_plain_characters = label.chars().all(|character| character.is_ascii_alphanumeric() || character == '-');
         (1..=63).contains(&label.len()) && has_plain_characters && !label.starts_with('-') && !label.ends_with('-')
     };
+    // Text of only digits and dots would pass as DNS labels, so a mistyped address such as `10.0.0.256` must not be
+    // checked as a name.
     let is_numeric = text.chars().all(|character| character.is_ascii_digit() || character == '.');
     let is_valid = match is_numeric {
         true => text.parse::<Ipv4Addr>().is_ok(),
@@ -88,6 +90,7 @@ pub(super) fn name(text: &str) -> Result<String, String> {
     if !is_valid {
         return Err("expected a DNS name or an IPv4 address, without a user or a port".to_owned());
     }
+    // The directory `PRIVATE` lies next to the hosts' directories, so a host of that name would share it.
     if text.eq_ignore_ascii_case(super::site::PRIVATE) {
         return Err("this is the name of the directory with the CA's key; use the host's full name".to_owned());
     }
@@ -104,6 +107,7 @@ pub(super) fn list<'a>(properties: &'a Pairs, key: &str) -> Vec<&'a str> {
 fn read_properties(file: &Path) -> Result<Pairs, Failure> {
     static READ: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let is_first = READ.lock().unwrap_or_else(PoisonError::into_inner).insert(file.to_owned());
+    // `properties` prints the warnings, and `with_warnings` returns them as its second value.
     if is_first { pairs::properties(file) } else { Ok(pairs::with_warnings(file)?.0) }
 }
 

@@ -78,7 +78,8 @@ impl Init {
             );
         }
 
-        // The REST proxies forward to each other only with the same secret, so that of an existing node is used again.
+        // Each node can run a REST proxy. The proxies forward requests to each other only if they share this secret, so
+        // that of an existing node is used again.
         let earlier = existing.iter().find(|host| host.has(Part::Node));
         let proxy_secret = earlier.map(|host| files::read(&host.path(Part::Node, PROXY_SECRET))).transpose()?;
         let mut node_files = secrets;
@@ -87,7 +88,9 @@ impl Init {
             node_files.insert(name.to_owned(), files::read(&site.private(name))?);
         }
 
+        // The signer issues certificates with the site's CA, and records each one under its host's name.
         let signer = Signer::open(&site)?;
+        // A certificate cannot outlive its CA, so this warns if the CA expires within a year.
         signer.warn_of_early_end();
         for host in &hosts {
             if let Some(kept) = existing.iter().find(|kept| kept.name == host.name) {
@@ -109,12 +112,14 @@ impl Init {
             let mut bundle = Bundle::new();
             for part in host.parts.keys() {
                 let mut part_files = if *part == Part::Node { node_files.clone() } else { Files::new() };
+                // `trust.pem` verifies servers, whereas `ca.pem`, which is among the node's files, verifies clients.
                 part_files.insert(TRUST.to_owned(), files::read(&site.private(TRUST))?);
                 bundle.insert(*part, part_files);
             }
-            // A revoked machine may be in other hands. With this in place of keys, `deploy` skips it until `--replace`.
-            // It is a revoked certificate without a key, and present only if all of the host's certificates are
-            // revoked.
+            // `revoked` is one of the host's certificates without its key, and is present only if all of them are
+            // revoked. Such a machine may be in other hands, so it gets this instead of new keys, which makes
+            // `vltava setup deploy` skip it until the operator names it with `--replace`. An `identity` is the common
+            // name and the purpose of one certificate that the host needs.
             let revoked = signer.revoked_certificate(&host.name)?;
             write_host(&site, host, bundle, |identity| match &revoked {
                 Some(certificate) => Ok(certificate.clone()),
@@ -233,6 +238,7 @@ fn write_private(site: &Site, imported: Option<Files>) -> Result<bool, Failure> 
     if admin.exists() {
         return Ok(false);
     }
+    // The CA records each certificate under its host's name. `PRIVATE` takes that place for the administrator.
     files::write(&admin, &Signer::open(site)?.issue(PRIVATE, ADMIN)?, Readers::Owner)?;
     Ok(true)
 }

@@ -40,6 +40,7 @@ pub(super) struct Probe(Arc<ClientConfig>);
 impl Probe {
     pub(super) fn new(site: &Site) -> Result<Probe, Failure> {
         let own = files::read(&site.private(ADMIN_CERTIFICATE))?;
+        // `Choice::all` enables every supported protocol version and cipher suite.
         Ok(Probe(tls::client_config(ClientTls {
             // The two `None` are the passwords of the store and of the key. `admin.pem` is not encrypted.
             identity: Some(tls::store::identity(&own, tls::StoreKind::Pem, None, None)?),
@@ -80,11 +81,14 @@ impl Probe {
         let mut socket = connected?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         socket.set_write_timeout(Some(TIMEOUT))?;
+        // This blocks until the handshake is complete. It fails if the certificate is not trusted, or is not valid for
+        // `host`.
         connection.complete_io(&mut socket)?;
 
         let presented = connection.peer_certificates().filter(|_| !connection.is_handshaking());
         let serial = presented.and_then(|chain| Serial::of(chain.first()?));
-        // Otherwise the server would log a truncated connection.
+        // Without `close_notify`, the server would log a truncated connection. A failure to send it does not affect the
+        // result.
         connection.send_close_notify();
         let _ = connection.write_tls(&mut socket);
         serial.ok_or_else(|| io::Error::other("the TLS handshake did not complete"))

@@ -63,6 +63,7 @@ impl Setup {
             Verb::Add(verb) => verb.run(),
             Verb::Install(verb) => verb.run(),
         };
+        // The subcommand's progress line is erased before the report or the error is printed.
         terminal::end_progress();
         Ok(report?.print(self.json)?)
     }

@@ -12,7 +12,8 @@ pub(super) struct Facts<'a> {
     /// What its host has reported.
     pub(super) state: &'a State,
     pub(super) is_controller: bool,
-    /// The workstation has started it before.
+    /// The workstation, where the operator runs `deploy`, has a marker file which records that it has started this
+    /// node.
     pub(super) is_marked_started: bool,
     /// `--replace` names it.
     pub(super) is_replaced: bool,
@@ -22,7 +23,7 @@ pub(super) struct Facts<'a> {
 pub(super) enum Action {
     /// It runs. It may need a restart.
     Keep,
-    /// It is stopped, and its disk is formatted.
+    /// It is stopped, and its disk is formatted already.
     Start,
     /// Format it as a part of a new cluster, before any node starts.
     Found,
@@ -41,21 +42,25 @@ pub(super) enum Obstacle {
     Unusable(String),
 }
 
-/// One result for each node. `has_markers` says that the workstation has started any node, also one that is not listed.
+/// Returns one result for each node, in the same order. `has_markers` is true if the workstation has a marker file for
+/// any node, even one that is not in `nodes`.
 pub(super) fn decide(nodes: &[Facts<'_>], has_markers: bool) -> Vec<Result<Action, Obstacle>> {
+    // The host's `has_run` is also true after a restore has formatted the disk, and if a formatted disk is gone.
     let has_run = |node: &Facts<'_>| node.is_marked_started || node.state.has_run || node.state.is_running;
     let has_cluster_run = has_markers || nodes.iter().any(has_run);
 
     let action = |node: &Facts<'_>| match &node.state.disk {
         // The disk belongs to another cluster or node.
         DiskState::Foreign(reason) => Err(Obstacle::Unusable(reason.clone())),
-        // A node with one failed disk of several still needs its certificates.
+        // This precedes `Unusable`, so that a node that runs with one failed disk of several is not an obstacle:
+        // `deploy` must still be able to install its renewed certificates.
         _ if node.state.is_running => Ok(Action::Keep),
         DiskState::Unusable(reason) => Err(Obstacle::Unusable(reason.clone())),
         DiskState::Formatted => Ok(Action::Start),
         DiskState::Empty(_) if !has_cluster_run => Ok(Action::Found),
         DiskState::Empty(_) if node.is_replaced => Ok(Action::Replace),
-        // All controllers are formatted before the first start, so none is new.
+        // All controllers are formatted before the cluster's first start. So a controller with an empty directory is
+        // not a new node: its disk is lost or not mounted.
         DiskState::Empty(directory) if has_run(node) || node.is_controller => {
             Err(Obstacle::EmptyDisk(directory.clone()))
         }

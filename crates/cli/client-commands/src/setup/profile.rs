@@ -15,6 +15,7 @@ use super::site::{ADMIN_PASSWORD, Site, TRUST};
 const TRUST_KEY: &str = "ssl.truststore.location";
 
 /// The keys that list the hosts' addresses, with these hosts' entries.
+/// A broker's entry is the address of `CLIENT`, its listener for applications.
 fn address_lists(hosts: &[Host]) -> Result<[(&'static str, Vec<String>); 4], Failure> {
     let brokers = hosts.iter().filter(|host| host.has_role("broker"));
     let urls = |service: &str| hosts.iter().filter_map(|host| host.service_url(service)).collect::<Vec<_>>();
@@ -71,14 +72,15 @@ fn set_list(settings: &mut Pairs, key: &str, entries: &[String]) {
 
 /// Creates the profile. In an existing one, it only adds the addresses of new hosts, and removes those of revoked ones,
 /// which must not receive the password. It also takes over a new password of `admin`. Returns a line for the user.
-/// `is_password_current` says whether the cluster has the password in `admin.password`, and is `None` if that is
-/// unknown.
+/// `hosts` are the cluster's hosts, and `revoked` those that the operator has excluded from it. `is_password_current`
+/// says whether the cluster has the password in the site's file `admin.password`, and is `None` if that is unknown.
 pub(super) fn save(
     site: &Site,
     hosts: &[Host],
     revoked: &[Host],
     is_password_current: Option<bool>,
 ) -> Result<String, Failure> {
+    // The store is the user's directory of profiles. Commands use the current one unless they name another.
     let store = Store::find()?;
     let name = &site.name;
     let trust = trust_path(site)?;

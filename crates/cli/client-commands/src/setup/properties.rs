@@ -58,7 +58,7 @@ pub(super) fn worker_url(host: &str) -> String {
 }
 
 /// The properties of the node `hosts[index]` of a new cluster.
-/// `workers` are the hosts of the Connect workers, and `has_store` says that an object store is configured.
+/// `workers` are the hosts of the Connect workers, and `has_store` is true if an object store is configured.
 pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store: bool) -> Pairs {
     let host = &hosts[index];
     let id = index + 1;
@@ -67,11 +67,14 @@ pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store
     let quorum = quorum.join(",");
     let factor = hosts.len().min(REPLICATION_FACTOR);
     let min_isr = factor.saturating_sub(1).max(1);
+    // `setup deploy` installs the node's certificates and keys in this directory on the host.
     let directory = Part::Node.installed_directory();
-    // The console tries the workers in this order, so each starts with another one.
+    // Each node's web console tries the workers in this order, so the list is rotated for each node.
     let order = workers.iter().cycle().skip(index).take(workers.len());
     let workers = Vec::from_iter(order.map(|worker| worker_url(worker))).join(",");
 
+    // The listener `CLIENT` is for applications, with passwords. `SERVICES` is for the administrator and for the
+    // services, such as the Schema Registry and the REST proxy, whose certificates are in `vltava.identity.dir`.
     let mut properties = parse(&format!(
         "node.id={id}
          process.roles=broker,controller
@@ -103,7 +106,7 @@ pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store
          vltava.console.listener=https://{host}:9080
          {CONSOLE_CONNECT_URL}={workers}"
     ));
-    // The table service does not start without a store.
+    // The table service, which writes Iceberg tables, does not start without an object store.
     if has_store {
         set(&mut properties, "vltava.tables.listener", &format!("https://{host}:8181"));
     }
@@ -167,6 +170,7 @@ fn remove_controller_role(properties: &mut Pairs) {
         let mut listeners = host::list(properties, key);
         listeners.retain(|listener| !controllers.iter().any(|prefix| listener.starts_with(prefix)));
         let kept = listeners.join(",");
+        // A key that is not set stays unset.
         if !kept.is_empty() {
             set(properties, key, &kept);
         }
@@ -257,11 +261,11 @@ pub(super) fn require_applied(site: &Site, host: &Host, settings: &Pairs) -> Res
 }
 
 /// Rejects what no node would start with, and returns the warnings about the keys of `--set`. Variables can be resolved
-/// only on the host.
-/// So an error about a value that has one is ignored.
+/// only on the host, so an error about a value that has one is ignored.
 pub(super) fn validate(properties: &Pairs, settings: &Pairs) -> Result<Vec<String>, Failure> {
     match Settings::from_properties(properties) {
         Ok((_, warnings)) => {
+            // `is_about_providers` matches `config.providers` and the keys below it.
             let is_set_by_user = |key: &str| pairs::value(settings, key).is_some() && !config::is_about_providers(key);
             Ok(warnings.iter().filter(|warning| is_set_by_user(warning.key())).map(ToString::to_string).collect())
         }

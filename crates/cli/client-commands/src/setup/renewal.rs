@@ -1,7 +1,7 @@
 //! `vltava certs renew` and `vltava certs revoke`, for the directory of `vltava setup`.
 //!
-//! The *site* is that directory, of which there may be several copies. A host's *stamp* records its last deployment and
-//! the certificates that were known then.
+//! The *site* is that directory, of which there may be several copies. A `Signer` is the site's CA. A host's *stamp* is
+//! stored on the host, and records its last deployment and the certificates that were known then.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -116,6 +116,7 @@ impl Renew {
         }
 
         let mut report = Report::new();
+        // The new certificates end early if the CA expires within their year.
         signer.warn_of_early_end();
         let period = signer.early_end().map_or_else(|| "for a year".to_owned(), |day| format!("until {day}"));
         report.line(format!("renewed the certificates of {} and of admin {period}", counted(hosts.len(), "host")));
@@ -130,6 +131,7 @@ impl Renew {
             let old = certificates::superseded(&site, &hosts)?;
             let absent = certificates::unrevoked_absent_hosts(&site, &hosts)?;
             wait_until_replaced(&site, &hosts, &old).map_err(|failure| failure.about("nothing was revoked"))?;
+            // The deployment of a revocation list continues past the hosts that fail.
             options = Options::for_revocation(active_controller(&site, &hosts)?);
             let count = signer.revoke(&old)?;
             report.line(format!("revoked {}", counted(count, "earlier certificate")));
@@ -213,11 +215,12 @@ fn retire_public_certificate(site: &Site, lost: &Host, others: &[Host]) -> Resul
     Ok(())
 }
 
-/// Without `ssh`, an older copy shows only in this: a broker presents a certificate that it does not know.
+/// Fails if a broker presents a certificate that this copy of the site does not know. Without the hosts' stamps, that
+/// is the only sign of an outdated copy.
 fn require_known_certificates(site: &Site, signer: &Signer<'_>, hosts: &[Host]) -> Result<(), Failure> {
     let probe = Probe::new(site)?;
     for host in hosts.iter().filter(|host| host.has_role("broker")) {
-        // A broker that is down must not delay a revocation.
+        // `SERVICES` is the listener for services and `admin.pem`. A broker that is down must not delay a revocation.
         let Ok(serial) = probe.certificate(&host.address(SERVICES)?) else { continue };
         if !signer.issued_to(&host.name)?.contains(&serial) && !certificates::current_serials(host)?.contains(&serial) {
             return Err(Failure::new(format!(
@@ -264,14 +267,17 @@ impl Revoke {
         let (mut others, _) = certificates::active_and_revoked(&site)?;
         others.retain(|host| host.name != self.host);
 
-        // The other hosts know the certificates that another copy of the directory has issued.
+        // The other hosts' stamps list the certificates that other copies of the site have issued. They are read over
+        // SSH, so only if this copy deploys or has deployed.
         let uses_ssh = self.deploy || History::read(&site)?.has_deployments();
         // A host that does not respond is ignored here.
         let (stamps, _) = if uses_ssh { ssh::read_stamps(&others) } else { Default::default() };
         terminal::end_progress();
+        // This adds those certificates to the site's record, so that they are revoked too.
         stamps.learn_certificates(&site)?;
 
-        // The record also covers a host whose directory was deleted, and the directory a record that is out of date.
+        // The site's record of issued certificates covers a host whose directory was deleted. The certificates in the
+        // host's directory cover a record that is out of date.
         let mut serials = signer.issued_to(&self.host)?;
         let lost = site.hosts()?.into_iter().find(|host| host.name == self.host);
         // A host whose directory is gone may have had a node.
@@ -293,6 +299,7 @@ impl Revoke {
             let still_valid = format!("the cluster still accepts {}", self.host);
             return Err(outdated.map_or(failure, |outdated| Failure::all([outdated.to_string(), still_valid])));
         }
+        // This extends the list only in the site. The cluster gets it with the next deployment.
         let count = signer.revoke(&serials)?;
         remove_from_profile(&site, &self.host, lost.as_slice());
         if let Some(host) = &lost {
@@ -307,8 +314,9 @@ impl Revoke {
             ));
         }
 
-        // This comes after the revocation, because `deploy --overwrite-newer` must then skip the lost host.
-        // If no host has reported a stamp, the brokers' certificates are the only evidence.
+        // An outdated copy must not deploy, but it fails only after it has recorded the revocation. If the operator
+        // then forces that copy on the hosts with `deploy --overwrite-newer`, the lost host is skipped. If no host has
+        // reported a stamp, only the brokers' certificates can show that the copy is outdated.
         let is_newest = if stamps.0.values().any(Option::is_some) {
             stamps.require_newest(&site)
         } else {
@@ -324,6 +332,7 @@ impl Revoke {
             _ => format!("revoked {} of {}", counted(count, "certificate"), self.host),
         });
         report.set("revoked", count);
+        // Unlike in `renew --revoke-old`, no particular host gets the list before the others.
         let first_host = None;
         deploy_or_advise(&site, self.deploy.then(|| Options::for_revocation(first_host)), &mut report)?;
         Ok(report)

@@ -81,17 +81,20 @@ impl Site {
         Ok(files::read_text(&self.private(CLUSTER_ID))?.trim().to_owned())
     }
 
-    /// All hosts, also revoked ones: the nodes by their ids, and then the hosts that have only a worker.
+    /// All hosts, including those whose certificates are revoked: the nodes in the order of their ids, and then the
+    /// hosts that have only a Connect worker. Fails if a node has no valid `node.id`, or the same one as another node.
     pub(super) fn hosts(&self) -> Result<Vec<Host>, Failure> {
         let mut hosts = Vec::new();
         for name in files::names(&self.directory)? {
             let directory = self.directory.join(&name);
+            // A host's directory is one that has a folder `node` or `connect`. `host::name` fails if its name is no
+            // valid host name.
             if Part::ALL.iter().any(|part| directory.join(part.folder()).is_dir()) {
                 host::name(&name).map_err(|reason| Failure::new(reason).about(directory.display()))?;
                 hosts.push(Host::read(&directory, &name)?);
             }
         }
-        // A host with only a worker has no node id, so it comes last.
+        // `node_id` fails for a host with only a worker, which therefore comes last. Equal ids become neighbours.
         hosts.sort_by_key(|host| host.node_id().unwrap_or(i32::MAX));
 
         let nodes: Vec<&Host> = hosts.iter().filter(|host| host.has(Part::Node)).collect();

@@ -14,7 +14,7 @@ use super::history::{Replacement, Stamp, Stamps};
 use super::host::{Host, Part};
 use super::install::{State, warnings_in};
 
-/// A host that does not respond must not hold the command for ever.
+/// `-T` allocates no terminal. The timeouts keep a host that does not respond from blocking the command for ever.
 const OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=30"];
 /// The exit code with which `ssh` reports an error of its own.
 const SSH_FAILED: i32 = 255;
@@ -27,7 +27,7 @@ const STAMP_FLAG: &str = "--stamp";
 struct Response {
     error: Option<String>,
     parts: Option<BTreeMap<Part, State>>,
-    /// It has the stamp, or is empty.
+    /// The host's stamp, or an empty list if it has none.
     stamps: Option<Vec<Stamp>>,
 }
 
@@ -75,7 +75,8 @@ pub(super) fn replace_stamp(host: &Host, replacement: &Replacement) -> Result<()
     response(host, &output)?.stamps.map(drop).ok_or_else(|| did_not_run(host, &output))
 }
 
-/// Runs `install`, and prints its warnings.
+/// Runs `install` on the host with `input` on its standard input, which the argument `-` selects. It prints the lines
+/// of standard error that start with `warning: `. The caller must check the exit status and the output.
 fn run(host: &Host, input: &[u8], flags: &[&'static str]) -> Result<Output, Failure> {
     let mut child = Command::new("ssh")
         .args(OPTIONS)

@@ -72,8 +72,11 @@ fn needed_grants(inputs: &[String], topic: &str) -> String {
 }
 
 impl Sql {
-    /// Creates the connector that runs the statement `text` after each step of time and writes its rows to `topic`.
-    /// With `--replace`, it changes the query of an existing one.
+    /// Creates the connector that runs the statement `text` periodically and writes its rows to `topic`. With
+    /// `--replace`, it changes the query of an existing one.
+    ///
+    /// The statement runs once for each *step* of `schedule.every_ms`, and reads back over a *window* of
+    /// `schedule.window_ms`. `options` has the query's other flags, and `settings` the caller's client settings.
     pub(super) async fn create_connector(
         &self,
         settings: &Settings,
@@ -126,22 +129,26 @@ impl Sql {
             if self.replace {
                 terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
             }
-            // The task starts a moment later. A fixed start keeps it from missing the records written in between.
+            // The task starts a moment later. Unless the user has given a start, this sets `from` to the first step
+            // that is not due yet, so that the task does not miss the records written in between.
             connector::start_at_creation(&mut config, runtime::Clock::system().now_ms());
         }
 
         let admin = self.connect.admin()?;
-        // The topic's schema validation must not reject every row of this connector.
+        // This fails if the topic's schema validation would reject every row, and warns if it would reject only the
+        // rows that have a key.
         let validation = connector::check_validation(&admin, topic, &config).await;
         if let Some(warning) = validation.map_err(|error| Failure::new(error.message))? {
             terminal::warn(&warning);
         }
 
-        // A backfill is a start in the past. It is examined before the connector exists, which may create the topic.
+        // `backfill` is `None` unless the query starts in the past. It records whether the topic is new, so it comes
+        // first: the running connector may create the topic.
         let backfill = Backfill::of(&admin, &check, schedule, runtime::Clock::system().now_ms()).await;
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;
-        // The topic is created only after the worker has accepted the connector, so a rejected one leaves no topic.
+        // Without `auto.create.topics.enable`, the task would wait for a missing topic. It is created only after the
+        // worker has accepted the connector, so a rejected one leaves no topic.
         if existing.is_none()
             && let Some(warning) = connector::create_topic(&admin, topic).await
         {
@@ -158,8 +165,8 @@ impl Sql {
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
-        // These notes are left out only if they are known not to apply.
-        // The ACLs themselves are not needed. `SecurityDisabled` shows that the cluster has no authorizer.
+        // The note on ACLs is left out only if `SecurityDisabled` shows that the cluster has no authorizer. The request
+        // has no other purpose. `check.inputs` are the topics that the statement reads.
         let acls = admin.describe_acls(&AclFilter::default()).await;
         if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
             report.line(needed_grants(&Vec::from_iter(check.inputs), topic));
@@ -181,13 +188,15 @@ impl Sql {
 
     /// Gives the connector the caller's registry, without the credentials.
     fn set_registry(&self, settings: &Settings, config: &mut BTreeMap<String, String>) {
-        // Such a registry needs a login, which a connector inherits only for its worker's own URL.
+        // Without `--registry`, a registry that gets the caller's Kafka login is not passed on. It needs a login, which
+        // a connector inherits only for its worker's own URL.
         if !self.registry.is_given() && connection::inherits_login(settings) {
             return;
         }
 
         let stored = config.get(URL_KEY).map(|urls| without_credentials(urls));
-        // If no registry is named or stored, brokers that run without a configuration file imply the local default one.
+        // If no registry is named or stored, brokers at `localhost:9092`, the address of a node without a configuration
+        // file, imply the local default registry.
         let is_local = connection::is_local(settings) && stored.is_none();
         let callers_urls = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
         let Some(given) = callers_urls.map(connection::with_schemes) else { return };

@@ -112,8 +112,8 @@ pub struct Sql {
     connect: Connect,
 }
 
-/// A statement may start with a comment, which a misspelt flag must not pass for.
-/// A comment needs a line break before the statement, so a single line that starts with `-` is taken for a flag.
+/// Parses the statement's argument, which may start with `--`, as an SQL comment does. A comment needs a line break
+/// before the statement, so a single line that starts with `-` is rejected as a misspelt flag.
 fn statement(text: &str) -> Result<String, String> {
     match text.starts_with('-') && !text.contains('\n') {
         true => Err("this is neither a flag of the command nor a statement".to_owned()),
@@ -139,6 +139,7 @@ impl Sql {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let schedule = self.schedule()?;
         let options = self.options()?;
+        // The empty list means that the command adds no client properties of its own.
         let settings = self.registry.settings(&self.connect, &[])?;
         block_on_workers(async {
             if let Some(topic) = &self.describe {
@@ -191,6 +192,7 @@ impl Sql {
             return Err(Failure::usage("--to is before --from"));
         }
 
+        // A record is read only if it matches all expressions. `require_expression` parses one and adds it.
         let mut filter = Filter::default();
         for expression in &self.filter {
             filter.require_expression(expression).map_err(|error| Failure::usage(error).about("--filter"))?;
@@ -199,6 +201,10 @@ impl Sql {
         let mut limits = Limits::default();
         limits.memory_bytes = self.max_memory.map_or(limits.memory_bytes, |bytes| bytes as u64);
         limits.disk_bytes = self.max_disk.map_or(limits.disk_bytes, |bytes| bytes as u64);
+        // Values are converted to their schemas' types (no `has_untyped_json`). A value that does not fit its use, such
+        // as text in a sum, is an error and does not count as null (no `tolerates_invalid_values`).
+        // `waits_through_outages` affects only a query with `--every`, which then waits for an unavailable partition or
+        // registry instead of failing.
         Ok(Options {
             // With `--every`, the schedule has the start. Offset 0 is `earliest`, which is no bound.
             from: self.from.filter(|from| self.every.is_none() && *from != Point::Offset(0)),
@@ -219,8 +225,9 @@ impl Sql {
     fn start(&self, settings: &Settings, options: Options, task: Task) -> Result<Run, Failure> {
         // Without a named registry, the query tries that of a local cluster, which may not exist.
         let registry = connection::named(settings)?.or_else(|| connection::unnamed(settings));
-        // Masks would hide values from the caller.
+        // A mask hides parts of records from a caller. This command shows all that its credentials can read.
         let cluster = Cluster { admin: self.connect.admin()?, registry, masks: None };
+        // A background query would get only the CPU time that the rest of the machine leaves.
         let is_background = false;
         Run::start(cluster, options, task, is_background).map_err(explain)
     }

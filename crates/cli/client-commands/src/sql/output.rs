@@ -32,7 +32,7 @@ pub(super) struct Output {
     form: Form,
     /// The length of a step, if the query is a standing one.
     every_ms: Option<i64>,
-    /// How many more rows may be printed. `None` is no limit.
+    /// How many more rows may be printed. Only a standing query can have a limit.
     rows_left: Option<u64>,
     columns: Vec<String>,
     /// The same for [`Table`], which takes only constant names.
@@ -83,11 +83,12 @@ impl Output {
         }
     }
 
-    /// Returns at the end of the result, or when standard output has been closed.
+    /// Returns at the end of the result, after the step that reaches the limit on rows, or when standard output has
+    /// been closed.
     pub(super) async fn print_all(&mut self, run: &mut Run) -> Result<(), Failure> {
         while let Some(event) = run.next().await.map_err(explain)? {
-            let is_step = matches!(event, Event::Step(_));
             // `Event::Step` is the end of a step.
+            let is_step = matches!(event, Event::Step(_));
             self.take(event);
             // Text is gathered into large writes, but it is not held back while the query has no further event ready.
             if self.text.len() >= BUFFER_BYTES || (!self.text.is_empty() && run.is_idle()) || is_step {
@@ -187,6 +188,7 @@ impl Output {
         if guarded.contains(&true) && !std::mem::replace(&mut self.has_guarded, true) {
             self.warn("text that a spreadsheet would run as a formula gets an apostrophe; a pipe gets the exact text");
         }
+        // `terminal::data` escapes control characters on a terminal, and leaves the text unchanged elsewhere.
         self.text += &terminal::data(&cells.join(","));
         self.text.push('\n');
     }
@@ -199,6 +201,8 @@ impl Output {
         self.buffered_bytes = 0;
         self.buffered_ticks = 0;
 
+        // `display` uses the column's name and `is_time` to show timestamps as times, and returns `None` for a null.
+        // The rows of a standing query start with the end of their step.
         let cells = |values: Vec<Value>| {
             let columns = self.columns.iter().zip(&self.times);
             let cells = values.iter().zip(columns).map(|(value, (name, is_time))| value.display(name, *is_time));
@@ -211,9 +215,10 @@ impl Output {
             table.row(row);
         }
 
-        // A table that is too wide is printed with a line for each column, because a number that is cut would be
-        // another number.
+        // If the table is wider than the terminal, each row is printed with a line for each column, because a truncated
+        // number would be misread. A table with one column would gain nothing from that.
         if self.header.len() > 1 && terminal::width().is_some_and(|width| table.width() > width) {
+            // The next table follows these lines, so it needs its header again.
             self.last_header.clear();
             for row in rows.iter() {
                 self.add_lines(row);

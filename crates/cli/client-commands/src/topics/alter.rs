@@ -33,8 +33,11 @@ pub(crate) struct Alter {
 }
 
 impl Alter {
+    /// Sends CreatePartitions for the topic. A rejection becomes a failure in the report, and so gives the exit code 1.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
+        // The map's keys are only the positions in the flag's list, so its values are in the order of the new
+        // partitions.
         let assignments = self.replica_assignment.map(|all| all.into_values().collect());
         let new = NewPartitions { total: self.partitions, assignments };
         let mut report = Report::new();
@@ -45,8 +48,8 @@ impl Alter {
                     if let Some(doubt) = health::doubts::partitions(self.partitions) {
                         terminal::warn(&doubt);
                     }
-                    // An owner manages the topic from a document, with `vltava apply`. It cannot remove partitions, so
-                    // its runs can fail until the document has the new number.
+                    // An owner, such as a run of `vltava apply`, may manage the topic from a document. It cannot remove
+                    // partitions, so `warn_of_conflict` then warns that its runs can fail until `remedy` holds.
                     let remedy = "its document has the new number of partitions";
                     crate::ownership::warn_of_conflict(admin, crate::ownership::TOPIC, &name, remedy).await;
                     let verb = if self.validate_only { "would have" } else { "has" };

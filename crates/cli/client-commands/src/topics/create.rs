@@ -50,6 +50,7 @@ pub(crate) struct Create {
 }
 
 impl Create {
+    /// Creates the topics, and reports each both as a line and as JSON. One topic's failure does not stop the others.
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         for (key, _) in self.config.iter() {
             warn_of_unknown(key);
@@ -67,12 +68,15 @@ impl Create {
         // the doubts of the last one are printed once.
         let mut doubts = Vec::new();
         let mut report = Report::new();
+        // The JSON entries. They include the topics that were only validated, or that `--if-not-exists` accepts.
         let mut created = Vec::new();
         for (name, outcome) in admin.create_topics(topics, execution).await {
             match outcome {
                 Ok(topic) => {
                     doubts = health::doubts::new_topic(&topic, &self.config);
                     let verb = if self.validate_only { "would be created" } else { "created" };
+                    // A broker need not report the partition count and the replication factor. The line then omits
+                    // them.
                     let partitions = topic.partitions.map(|count| match count {
                         1 => ", 1 partition".to_owned(),
                         count => format!(", {count} partitions"),
@@ -100,7 +104,8 @@ impl Create {
             terminal::warn(doubt);
         }
         if !created.is_empty() {
-            // This warns if the configuration enables an Iceberg table that no service would write.
+            // The configuration can make the table service write the topic to an Apache Iceberg table. This warns if it
+            // does, and the cluster has no such service.
             super::table_service::warn_if_missing(admin, &self.config).await;
         }
         report.set("topics", Value::Array(created));
@@ -121,7 +126,7 @@ impl Create {
     }
 }
 
-/// A key that no topic has is probably misspelt. The server decides: it may be newer.
+/// Warns of an unknown key that resembles a known one. It rejects none, because the server may be newer and know it.
 pub(crate) fn warn_of_unknown(key: &str) {
     if config::find(Scope::Topic, key).is_none()
         && let Some(nearest) = config::nearest(Scope::Topic, key)

@@ -65,10 +65,12 @@ impl Delete {
                     report.line(format!("{name}: does not exist"));
                     topics.push(json!({ "name": name, "deleted": false }));
                 }
+                // The report collects the failure, and the other topics are still reported.
                 Err(error) => report.fail("topic", name, &error),
             }
         }
-        // An owner manages a topic from a document, with `vltava apply`. This warns that it will undo the deletion.
+        // An owner is a run of `vltava apply`, or the operator, that manages a topic from a document. This warns if an
+        // owner will create a deleted topic again.
         crate::ownership::warn(admin, crate::ownership::TOPIC, deleted).await;
         report.set("topics", Value::Array(topics));
         Ok(report)
@@ -103,7 +105,8 @@ impl Delete {
     }
 }
 
-/// The preview of a pattern. A terminal also gets the topics' users.
+/// The preview of a pattern. If standard output is a terminal, it also shows the clients and groups of each topic, and
+/// notes on what is unknown about them.
 async fn list(admin: &Admin, names: &[String]) -> Report {
     let preview = match terminal::is_displayed() {
         true => read_users(admin, names).await,

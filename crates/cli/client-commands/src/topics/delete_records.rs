@@ -53,19 +53,23 @@ impl DeleteRecords {
             }
             (None, None) => self.partitions,
         };
+        // `Admin::delete_records` keeps one offset for each partition, and would silently drop the other.
         let mut seen = std::collections::BTreeSet::new();
         if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {
             return Err(Failure::usage(format!("{key} is listed twice")));
         }
+        // `can_ask` is true only on a terminal, so a script deletes without a question.
         if !self.yes && question::can_ask() {
             confirm(admin, &before).await?;
         }
 
         let mut report = Report::new();
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST OFFSET"]);
+        // The report prints `table` as text, or these rows with `--json`.
         let mut rows = Vec::new();
         for (key, outcome) in admin.delete_records(before).await {
             match outcome {
+                // `first` is the partition's new log start offset.
                 Ok(first) => {
                     table.row([key.topic.to_string(), key.partition.to_string(), first.to_string()]);
                     rows.push(json!({ "topic": *key.topic, "partition": key.partition, "earliest": first }));

@@ -137,7 +137,7 @@ pub async fn gather(admin: &Admin, names: &[String]) -> Result<Each<String, Desc
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Moves {
     Required,
-    /// The recording client reports their absence.
+    /// A failure to list them becomes a warning in the report.
     Optional,
 }
 
@@ -170,8 +170,8 @@ async fn complete(
     // A replica that a move adds is outside the ISR until the move ends. With full ISRs, the moves change nothing.
     let mut partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
     let needs_moves = partitions.any(|partition| partition.isr.len() < partition.replicas.len());
-    // A recording client adds each failed read to the report's warnings. If the moves change nothing, their failure
-    // needs no warning.
+    // `admin` records each failed read for the report's warnings, and its `unrecorded` clone does not. If the moves
+    // change nothing, their failure needs no warning.
     let lister = if needs_moves { admin.clone() } else { admin.unrecorded() };
     let all_partitions = None;
     let moves = match lister.list_partition_reassignments(all_partitions).await {
@@ -222,8 +222,9 @@ impl Describe {
         let mut topics = Vec::new();
         let gathered = gather_with(admin, &names, Moves::Optional).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|described| &described.topic).collect();
-        // Only the long form has a timeout. It adds the extents, which are each partition's offsets and size, and the
-        // usage, which names the clients of each topic.
+        // The timeout is `Some` only for the long form. `--long` selects it, and a terminal gets it by default, unless
+        // the output is JSON. That form adds the extents, which are each partition's offsets and size, and the usage,
+        // which names the clients of each topic. The usage is left out if it cannot be read or if a filter is set.
         let (extents, usage) = match self.detail.timeout(admin, as_json) {
             Some(timeout) => {
                 let admin = admin.within(timeout);
@@ -234,8 +235,10 @@ impl Describe {
             None => (None, None),
         };
 
-        // An owner manages a topic from a document, and its claim on the topic is stored in an internal topic. The
+        // An owner manages a topic from a manifest, and its claim on the topic is stored in an internal topic. The
         // filters are for an incident, in which that topic may be unavailable too, so they skip the owners.
+        // `unless_denied` fails, with a sentence for the user, only if the ACLs deny reading that topic. After another
+        // error it returns no owners, and the report gets a warning.
         let owners =
             if unwell.asked() || found.is_empty() { Ok(Owners::default()) } else { Owners::unless_denied(admin).await };
 
@@ -266,7 +269,7 @@ impl Describe {
                     };
                     add_to_report(&mut report, &described, owner, &chosen, &tiers, extents.as_ref());
                     let mut document = document(&described, &chosen, &tiers, extents.as_ref());
-                    // A claim is orphaned if its owner has no document for the topic any more.
+                    // A claim is orphaned if its owner has no manifest for the topic any more.
                     if let Some(claim) = claim {
                         document["owner"] = claim.owner.as_str().into();
                         document["orphaned"] = claim.is_orphaned().into();
@@ -285,11 +288,14 @@ impl Describe {
         }
         report.set("topics", Value::Array(topics));
 
+        // The notes say what the brokers do not know about the usage. `print_unknown` warns of them, and sets `unknown`
+        // in the JSON document.
         let mut unknown = usage.map(|usage| usage.notes);
         if let Some(notes) = &unknown {
             crate::usage::print_unknown(&mut report, notes.clone());
         }
-        // No application may read the owners, so a denial is no cause for a warning. Only the document names it.
+        // An application's principal normally may not read the owners, so a denial gets no warning. Only the JSON
+        // document names it.
         if let Err(sentence) = owners {
             let notes = unknown.get_or_insert_default();
             notes.push(sentence);

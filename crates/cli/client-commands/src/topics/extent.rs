@@ -41,6 +41,7 @@ impl Extents {
         let brokers: BTreeSet<i32> = leaders.values().copied().collect();
         let list = |spec: OffsetSpec| {
             let specs: Vec<_> = keys.iter().map(|key| (key.clone(), spec)).collect();
+            // With this isolation level, the latest offset is the high watermark, and not the last stable offset.
             admin.list_offsets(specs, IsolationLevel::ReadUncommitted)
         };
         let directories = admin.describe_log_dirs_of(brokers.into_iter().collect(), Some(&keys));
@@ -50,6 +51,8 @@ impl Extents {
         let mut extents = BTreeMap::new();
         for (key, leader) in leaders {
             let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key)?.as_ref().ok()?.offset);
+            // The first `flatten` skips a broker whose request has failed, and the second a log directory with an
+            // error.
             let of_leader =
                 directories.get(&leader).into_iter().flatten().flat_map(|by_path| by_path.values().flatten());
             // A future replica is the incomplete copy of a move between log directories.

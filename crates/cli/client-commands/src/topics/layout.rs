@@ -33,8 +33,10 @@ impl Layout {
         };
 
         let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+        // The map has one result, that of the topic.
         for entries in configs.into_values() {
             for entry in entries.map_err(|error| Failure::from(error).about(topic))? {
+                // The broker returns no value for a key that is unset or sensitive.
                 let Some(value) = entry.value else { continue };
                 if entry.source == ConfigSource::DynamicTopic && is_passed_on(&entry.name, &value) {
                     layout.overrides.insert(entry.name.clone(), value.clone());
@@ -65,7 +67,8 @@ impl Layout {
 }
 
 /// Whether an override also makes sense on another topic. Throttles name the topic's own replicas, a dismissal of a
-/// condition is about its own records, and `dev demo` deletes the topics that have its mark.
+/// condition is about its own records, and `dev demo` deletes the topics that have its mark. The protection against
+/// deletion (`PROTECTION_KEY`) is not passed on either.
 fn is_passed_on(key: &str, value: &str) -> bool {
     // Two topics cannot share an Iceberg table. A name with `{topic}` is a template, which gives each its own.
     let is_own_table = key == TABLE_NAME && !value.contains("{topic}");

@@ -48,7 +48,7 @@ enum Order {
     Growth,
 }
 
-/// With a slip such as `30ms`, nearly every topic would be unused.
+/// Parses `--unused` into milliseconds. With a slip such as `30ms`, nearly every topic would be unused.
 fn unused_for(text: &str) -> Result<i64, String> {
     let duration_ms = terminal::parse::duration(text)?;
     if duration_ms < 1_000 {
@@ -60,14 +60,16 @@ fn unused_for(text: &str) -> Result<i64, String> {
 struct Listed {
     name: String,
     document: Value,
-    /// With `--unused`.
-    /// Whether the topic was used during that time.
+    /// Whether the topic was used during the time of `--unused`. `None` without that flag.
     used: Option<Use>,
 }
 
 impl List {
+    /// Lists the topics by name only, or in the long form, which is a table.
     pub(crate) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
-        // Only the long form, which is the table, has a timeout for its further columns.
+        // The long form is chosen with `--long`, and is the default on a terminal without `--json`. `long_timeout` is
+        // `None` for the short form. It is a third of the command's timeout, after which the columns that are still
+        // unknown show dashes. `within` returns a client with that timeout.
         let long_timeout = self.detail.timeout(admin, as_json);
         // The usage is what the brokers know of each topic's rates and last use. Sorting and `--unused` fail without
         // it, but the table only shows it as unknown.
@@ -96,7 +98,8 @@ impl List {
         if long_timeout.is_some() || self.sort == Order::Size {
             details = read_details(&admin.within(long_timeout.unwrap_or(admin.timeout())), &topics).await;
         }
-        // The sort is stable, so topics of equal weight stay in the order of their names.
+        // `shared_sort_by` is `sort_by` with less generated code. It is stable, so topics of equal weight stay in the
+        // order of their names.
         topics.shared_sort_by(|a, b| {
             let [a, b] = [a, b].map(|topic| self.sort.weight(details.get(&topic.name), usage.topics.get(&topic.name)));
             b.total_cmp(&a)
@@ -112,6 +115,7 @@ impl List {
             }
         }
         report.set("topics", topics.into_iter().map(|topic| topic.document).collect::<Vec<_>>());
+        // The notes become warnings only if the selection or the order depends on them.
         if needs_usage {
             print_unknown(&mut report, notes);
         }
@@ -139,6 +143,7 @@ impl List {
         let columns = [&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"], rate_columns, &["LAST USE"]];
         let mut table = Table::new(&columns.concat());
         let mut topics: Vec<&mut Listed> = topics.iter_mut().collect();
+        // The sort is stable, so this only moves the names that start with `_` to the end.
         topics.shared_sort_by_key(|topic| self.sort == Order::Name && topic.name.starts_with('_'));
 
         for Listed { name, document, used } in topics {
@@ -180,9 +185,8 @@ impl Order {
     }
 }
 
-/// Removes the topics in use, and returns notes on those whose use is unknown. A script could delete what it gets, so
-/// only the table keeps these.
-/// `keeps_unknown` is true for the table.
+/// Removes the topics in use, and returns notes on those whose use is unknown. A script could delete every topic that
+/// is listed, so the latter are removed too, unless `keeps_unknown` is set for the table.
 fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_unknown: bool) -> Vec<String> {
     let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
     topics.retain_mut(|topic| {
@@ -207,6 +211,7 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
         }
 
         topic.used = Some(used);
+        // A used topic is removed below, so its document is never shown.
         topic.document["use"] = if used == Use::Unused { "unused" } else { "unknown" }.into();
         used == Use::Unused || (used != Use::Used && keeps_unknown)
     });
@@ -264,6 +269,7 @@ struct Details {
 async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Details> {
     let described = admin.describe_topics(topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>()).await;
     let found: Vec<&TopicDescription> = described.values().flatten().collect();
+    // An extent is a partition's offset range and size, as its leader reports them.
     let extents = Extents::read(admin, &found).await;
 
     let mut all = BTreeMap::new();

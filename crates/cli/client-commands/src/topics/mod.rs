@@ -53,8 +53,11 @@ impl Topics {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Topics { mut connect, verb } = self;
-        // A destructive command names its cluster if the current profile has chosen it.
+        // If the cluster comes from the current profile and not from an explicit choice, a destructive command first
+        // prints that profile's name and address.
         connect.is_destructive = matches!(verb, Verb::Alter(_) | Verb::Delete(_) | Verb::DeleteRecords(_));
+        // `connect.run` creates the admin client and prints the subcommand's report. `Copy` creates its own clients,
+        // because it also consumes and produces.
         match verb {
             Verb::Create(verb) => connect.run(async |admin| verb.run(&admin).await),
             Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),

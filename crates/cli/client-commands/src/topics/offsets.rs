@@ -41,14 +41,16 @@ impl Offsets {
         Ok(report)
     }
 
-    /// The partitions that the arguments select. A topic that cannot be described becomes a failure in `report`.
+    /// The partitions that the arguments select. A topic that cannot be described becomes a failure in `report`. A
+    /// named partition is returned even if it does not exist, so that the request for its offset reports the error.
     async fn partitions(&self, admin: &Admin, report: &mut Report) -> Result<Vec<TopicPartition>, Failure> {
         let names: Vec<String> = self.topics.iter().map(|(name, _)| name.clone()).collect();
         let include_internal = false;
+        // Without names, this lists all topics except the internal ones.
         let names = named_or_all(admin, &names, include_internal).await?;
         if self.topics.is_empty() {
-            // A broker silently omits the topics that the caller's ACLs hide, so this notes that the list may be
-            // incomplete.
+            // A broker silently omits the topics that the caller's ACLs hide. If there may be such ACLs, this prints a
+            // note to standard error.
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
 
@@ -60,6 +62,7 @@ impl Offsets {
 
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(names).await {
+            // `asked` is empty if no topic was named.
             let asked = selections.remove(name.as_str()).unwrap_or_default();
             match outcome {
                 Ok(topic) => {

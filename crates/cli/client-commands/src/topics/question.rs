@@ -26,7 +26,7 @@ pub(crate) fn section(heading: String, lines: &[String]) -> Vec<String> {
     std::iter::once(heading).chain(lines.iter().map(|line| format!("  {line}"))).collect()
 }
 
-/// Prints lines that can contain names of a client's choice to standard error.
+/// Prints lines to standard error. They can contain names of a client's choice, so control characters are escaped.
 pub(crate) fn show(lines: &[String]) {
     for line in lines.iter() {
         terminal::note(&terminal::visible(line));
@@ -38,6 +38,7 @@ pub(crate) fn show(lines: &[String]) {
 pub(crate) fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     io::stderr().write_all(format!("{question} [y/N] ").as_bytes())?;
     let mut reply = Vec::new();
+    // Standard input may be a pipe that carried the command's data. The reply then comes from `/dev/tty`.
     let input: Box<dyn BufRead> = if io::stdin().is_terminal() {
         Box::new(io::stdin().lock())
     } else {

@@ -1,4 +1,6 @@
 //! Warns when a topic enables its Iceberg table, and nothing would write it.
+//!
+//! The *table service* writes these tables. It runs in a broker that has its listener, or as a process of its own.
 
 use std::time::Duration;
 

@@ -66,17 +66,24 @@ impl Add {
             is_prefixed: prefixed,
             includes_internal: include_internal,
         };
+        // A role is a named set of ACLs for a job, such as `consumer`. For the name `*`, it also has deny ACLs that
+        // protect the internal topics and groups.
         let mut acls = if role.is_empty() { Vec::new() } else { roles::acls(&role, &principal, &scope)? };
 
         let (admin, settings) = connection::open(connect)?;
         // A user without SCRAM credentials does not exist yet, and can get either mechanism.
         let existing: Vec<ScramMechanism> = credentials_of(&admin, &user).await?.into_keys().collect();
+        // `Connection` is what the clients' files say besides the user and the password, such as the addresses, the CAs
+        // and the SCRAM mechanism.
         let connection =
             Connection::of(&settings, if existing.is_empty() { &ScramMechanism::ALL[..] } else { &existing[..] })?;
         let include_fenced = false;
+        // `open` creates and locks the directory. It fails if the files in it belong to another user or cluster.
         let directory = Directory::open(dir, &user, &admin.describe_cluster(include_fenced).await?.cluster_id)?;
+        // An existing `trust.pem` is not replaced, so this warns if it lacks a CA that this command trusts.
         directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
-        // A new user gets the password that an interrupted run has saved, unless a client may have read it.
+        // A new user gets the password that an interrupted run has saved. `unpublished` withholds one that is already
+        // in a client's properties file, because it may have leaked from there.
         let password = if existing.is_empty() {
             directory.unpublished().map_or_else(generate_password, str::to_owned)
         } else {
@@ -86,8 +93,9 @@ impl Add {
         // The ACLs come first, so a broker that has the password also has them.
         let has_roles = !acls.is_empty();
         if has_roles {
-            // This drops each denial of the roles that would take away a permission that the principal has.
+            // This drops each deny ACL of the roles that would take away a permission that the principal has.
             crate::acls::reconcile_roles(&admin, &mut acls).await?;
+            // No allow ACL is created unless all deny ACLs exist, because these may be what limits it.
             for outcome in crate::acls::create_denials_first(&admin, acls).await.into_values() {
                 outcome.map_err(|error| Failure::from(error).about("cannot grant the roles"))?;
             }
@@ -99,9 +107,10 @@ impl Add {
             // `unfinished` tells the user where the password is, and to run the command again.
             created.map_err(|error| directory.unfinished(failure(&user, error)))?;
         }
-        // Publishing moves the password into the clients' properties files.
+        // `publish` puts the password into the clients' properties files, and creates the missing files from
+        // `connection`. It returns the files that it has changed.
         let written = directory.publish(&password, Some(&connection))?;
-        // An owner manages a user from a document, with `vltava apply`. This warns if one will undo the change.
+        // A user may be managed from a document, with `vltava apply`. This warns if applying it will undo the change.
         crate::ownership::warn(&admin, crate::ownership::USER, vec![principal]).await;
 
         if has_roles && !existing.is_empty() {

@@ -18,6 +18,7 @@ const PEM_LINE_BYTES: usize = 48;
 
 /// Connects, and also returns the settings. They are read once, because their file may be a pipe.
 pub(super) fn open(connect: &Connect) -> Result<(Admin, Settings), Failure> {
+    // The empty list overrides no setting.
     let settings = connect.settings(&[])?;
     let (config, warnings) =
         AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
@@ -44,6 +45,8 @@ pub(super) struct Connection {
 
 impl Connection {
     /// `mechanisms` are those that the user has or can get.
+    /// The result goes into the user's files, which are the client properties that `users add` and `users rotate`
+    /// write. It fails unless the command itself has connected with SASL.
     pub(super) fn of(settings: &Settings, mechanisms: &[ScramMechanism]) -> Result<Connection, Failure> {
         let pairs = &settings.pairs;
         let protocol = value(pairs, "security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
@@ -56,7 +59,7 @@ impl Connection {
         let has_tls = protocol == "SASL_SSL";
 
         // The command's own mechanism is the only one that the listener is known to have.
-        // Without it, the strongest of `mechanisms` is used.
+        // If that is not among `mechanisms`, the strongest of them is used, which is the greatest in their order.
         let own = value(pairs, "sasl.mechanism").and_then(ScramMechanism::named).filter(|own| mechanisms.contains(own));
         let mechanism = own.or(mechanisms.iter().copied().max()).unwrap_or(ScramMechanism::Sha512);
         if own.is_none() {
@@ -68,7 +71,8 @@ impl Connection {
 
         let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
         let trust = trusted(settings)?.as_ref().map(pem);
-        // The files name Connect and the table service only if the command's own login may go to them.
+        // These keys have the URLs of Connect and of the processes that write tables. The user's password must not go
+        // to further servers, so the files get only the URLs to which the command may send its own Kafka login.
         let keys = [CONNECT_URL_KEY, TABLES_URL_KEY].into_iter();
         let services = keys.filter_map(|key| Some((key, urls_with_login(settings, key)?))).collect();
         Ok(Connection { servers, has_tls, mechanism, trust, registry: registry(settings), services })

@@ -34,7 +34,7 @@ use super::connection::Connection;
 const TRUST: &str = "trust.pem";
 const USER_INFO: &str = "basic.auth.user.info";
 const PENDING: &str = ".new-password";
-/// A password has two hexadecimal digits for each, so it needs no escapes in any syntax.
+/// The random bytes of a password. Each becomes two hexadecimal digits, so the password needs no escapes in any syntax.
 const PASSWORD_BYTES: usize = 20;
 const PRIVATE: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
@@ -135,7 +135,8 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Opens or creates the directory, which by default has the user's name. Fails if a file cannot be rewritten.
+    /// Opens or creates the directory, which by default has the user's name, locks it, and reads its files. It fails if
+    /// a file is not marked as this user's in this cluster, or if the login in it was edited.
     pub(super) fn open(path: Option<PathBuf>, user: &str, cluster_id: &str) -> Result<Directory, Failure> {
         check_user(user)?;
         let path = match path {
@@ -149,7 +150,8 @@ impl Directory {
             return Err(Failure::usage("the directory's name must be UTF-8 without control characters"));
         }
 
-        // The directory is handed to the application's team, so it must not hold the key of the cluster's CA.
+        // `vltava setup` keeps the key of the cluster's CA at this path. The directory is handed to the application's
+        // team, so it must not hold that key.
         if Disk::os().exists(&path.join("private/ca.key")) {
             return Err(Failure::usage("this directory has a cluster's CA key; choose another with --dir"));
         }
@@ -157,7 +159,8 @@ impl Directory {
         let is_created = !Disk::os().exists(&path);
         DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(|error| failed(&path, &error))?;
         let handle = File::open(&path).map_err(|error| failed(&path, &error))?;
-        // Some network file systems cannot lock a directory. That must not keep a single command from running.
+        // Only a lock that another command holds is a failure. Other errors are ignored, because some network file
+        // systems cannot lock a directory.
         if matches!(handle.try_lock(), Err(TryLockError::WouldBlock)) {
             return Err(Failure::new(format!("another command is changing {}; wait for it", path.display())));
         }

@@ -21,10 +21,13 @@ pub(super) struct NewPassword<'a> {
 
 impl NewPassword<'_> {
     /// Closes the user's connections, once no broker accepts another password. `settings` are those of `admin`.
+    /// The result has the number of closed connections, and the reasons why others may still be open.
     pub(super) async fn close_connections(&self, admin: &Admin, settings: &Settings) -> Result<Disconnected, Failure> {
         let NewPassword { user, password, mechanisms } = *self;
         // If the command has changed its own password, `admin` cannot authenticate again, so it needs another client.
         let own = self.own_client(settings)?;
+        // Both wait until every broker has the new password. They return the user's SCRAM credentials, each compared
+        // with that password by the brokers.
         let credentials = match &own {
             Some(own) => self.wait_as_user(own).await,
             None => passwords::wait_for(admin, user, password, mechanisms).await,
@@ -38,18 +41,20 @@ impl NewPassword<'_> {
             error => Failure::new(format!("{error}; repeat this command")),
         })?;
 
-        // A credential with another password, or with a rotation's old one that is still valid, would let the closed
-        // connections return.
+        // Clients could reconnect through a credential with another password. They also could with the old password of
+        // a rotation, which stays valid beside the new one until `old_end_ms`.
         if let Some(other) = credentials.iter().find(|stored| !stored.is_equal || stored.old_end_ms.is_some()) {
             return Err(Failure::new(format!(
                 "the user can still authenticate with another password for {}; set that mechanism too, with --mechanism",
                 other.mechanism.name()
             )));
         }
+        // The request identifies the new credentials, so that a broker closes the connections only once the user has no
+        // others there.
         Ok(disconnect::user_with_new_password(own.as_ref().unwrap_or(admin), user, password, &credentials).await?)
     }
 
-    /// A client with the new password, if the command's own has just ended.
+    /// A client with the new password, if the command itself authenticates as this user with a changed mechanism.
     fn own_client(&self, settings: &Settings) -> Result<Option<Admin>, Failure> {
         let mechanism = terminal::pairs::value(&settings.pairs, "sasl.mechanism").and_then(ScramMechanism::named);
         let is_changed = mechanism.is_some_and(|own| self.mechanisms.contains(&own));

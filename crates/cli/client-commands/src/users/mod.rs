@@ -23,7 +23,7 @@ use vltava_client::{Admin, AdminError, ScramChange, ScramMechanism};
 
 use self::disconnect::NewPassword;
 
-/// For each kind of thing that a deleted user leaves behind.
+/// The timeout of the search for each kind of thing that a deleted user leaves behind, such as ACLs.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Manage SCRAM users and their credentials.
@@ -250,6 +250,7 @@ impl Delete {
         let mut mechanisms = self.mechanism.clone();
         // Without `--mechanism`, all of the user's credentials are deleted.
         if mechanisms.is_empty() {
+            // The result has one entry, which is an error if the user has no credentials.
             let known = admin.describe_scram_credentials([self.user.as_str()]).await?;
             for outcome in known.into_values() {
                 match outcome {
@@ -265,8 +266,9 @@ impl Delete {
             return Ok(report);
         }
 
-        // An owner manages a user from a document and a Secret, with `vltava apply`. It does not undo this deletion, so
-        // its runs can fail.
+        // A user can have an owner: `vltava apply` or the Kubernetes operator, which manages it from a YAML document
+        // and a Secret. The owner does not undo this deletion, so this warns that its runs can fail until `remedy`
+        // holds.
         let remedy = "its Secret has a new password, or its document is deleted";
         crate::ownership::warn_of_conflict(admin, crate::ownership::USER, &format!("User:{}", self.user), remedy).await;
         if self.disconnect {
@@ -291,6 +293,7 @@ impl Delete {
             terminal::note("the user leaves behind:");
         }
         for leftover in &leftovers.found {
+            // The kind, such as `acls` or `quotas`, is also the name of the subcommand that shows these things.
             let line = format!("  {}: {} (see `vltava {}`)", leftover.title, leftover.some_names(), leftover.kind);
             terminal::note(&terminal::visible(&line));
             document[leftover.kind] = leftover.names.clone().into();

@@ -59,6 +59,7 @@ impl Rotate {
     }
 
     /// Changes the password to that of `--password-file`, or to a generated one, which it writes into the user's files.
+    /// The user's files are the client properties in the directory that `vltava users add` has written.
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let user = self.user.as_str();
         let (admin, settings) = connection::open(connect)?;
@@ -68,7 +69,8 @@ impl Rotate {
         }
         reject_owned_user(&admin, user, &credentials).await?;
 
-        // The command's own profile does not get the new password, and would stop working days later.
+        // The profile, which stores this command's own connection settings, does not get the new password. With a
+        // generated one, it would stop working when the old password ends.
         let is_own_login = user_name(&settings.pairs).as_deref() == Some(user);
         if is_own_login && self.password_file.is_none() {
             return Err(Failure::new(terminal::visible(&format!(
@@ -87,14 +89,17 @@ impl Rotate {
             }
             let no_files = Vec::new();
             let mut report = report(user, &format!("user {user}: password changed"), no_files, end_ms);
+            // `close_connections` needs the new password to wait until the brokers accept no other one.
             let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
             self.close_connections(&admin, &settings, &new, &mut report).await;
             return Ok(report);
         }
 
+        // Only the cluster's id is needed here. It marks the files, so that those for another cluster are not changed.
         let include_fenced = false;
         let directory =
             Directory::open(self.dir.clone(), user, &admin.describe_cluster(include_fenced).await?.cluster_id)?;
+        // `trusted` returns the CAs that this command trusts, which the directory's `trust.pem` should have too.
         directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
         // The connection's addresses and CAs are needed only to create a missing properties file.
         let connection = directory.lacks_properties().then(|| Connection::of(&settings, &mechanisms)).transpose()?;
@@ -166,8 +171,8 @@ impl Rotate {
         passwords::check(admin, &self.user, password).await.map_err(|error| failure(&self.user, error))
     }
 
-    /// Returns the end of the old password, if that is still valid.
-    /// It gives the cluster the new password. `stored` is the result of `check`.
+    /// Gives the cluster the new password, and returns the time at which the old one ends, or `None` if it has ended.
+    /// `stored` is the result of `check`.
     async fn change(
         &self,
         admin: &Admin,
@@ -177,7 +182,8 @@ impl Rotate {
     ) -> Result<Option<TimestampMs>, Failure> {
         let user = self.user.as_str();
         if self.ends_old_password() {
-            // The files' password is now invalid, so the new one does not wait for the slowest broker.
+            // `set_password` ends the password in the files at once, so the caller must publish the new one without
+            // waiting for the slowest broker.
             let credentials = credentials.iter().map(|(mechanism, iterations)| (*mechanism, Some(*iterations)));
             set_password(admin, user, password, credentials).await?;
             return Ok(None);
@@ -192,7 +198,7 @@ impl Rotate {
 
 /// Fails if the user's password belongs to an owner, which sets it from a Secret with `vltava apply`.
 ///
-/// A rotation keeps the iteration count, by which an owner recognizes its own password. The owner's next run would
+/// An owner recognizes its own passwords by their iteration count, which a rotation keeps. The owner's next run would
 /// therefore set the Secret's password again, and lock out every client that has the new one.
 async fn reject_owned_user(admin: &Admin, user: &str, credentials: &Credentials) -> Result<(), Failure> {
     let mut owners = Owners::default();

@@ -20,11 +20,12 @@ pub(super) const TYPES: [(&str, QuotaEntityKind); 3] =
 /// The minimum iterations that Kafka's tool requires.
 const FEWEST_ITERATIONS: u32 = 4_096;
 
-/// A quota entity: its types in command-line order, each with its name. The empty name is the default.
+/// A quota entity: its types in command-line order, each with its name. The empty name is the default, and `None`
+/// means that the command line has no name for that type.
 #[derive(Debug)]
 pub(super) struct Owner(Vec<(&'static str, QuotaEntityKind, Option<String>)>);
 
-/// What is changed.
+/// The keys to set, with their values, and the keys to delete.
 pub(super) struct Changes {
     pub(super) added: BTreeMap<String, String>,
     pub(super) deleted: Vec<String>,
@@ -96,6 +97,7 @@ impl Owner {
 
     /// Changes either quotas or SCRAM credentials, depending on the keys. A credential's key is its mechanism's name.
     pub(super) async fn alter(&self, admin: &Admin, changes: &Changes, printed: &mut Printed) -> Result<(), Failure> {
+        // Only a user together with a client id has a second type, and the messages name only the first.
         let (first_type, _, name) = &self.0[0];
         let is_scram = |key: &str| ScramMechanism::named(key).is_some();
         let adds = changes.added.keys();
@@ -103,6 +105,7 @@ impl Owner {
         let any_scram = adds.clone().chain(deletes).any(|key| is_scram(key));
         let all_scram = adds.chain(deletes).all(|key| is_scram(key));
 
+        // Only a single user other than the default can have credentials, and they cannot change together with quotas.
         match (any_scram, self.is_users()) {
             (false, _) => self.alter_quotas(admin, changes).await?,
             (true, false) => {
@@ -234,6 +237,7 @@ fn credential(mechanism: ScramMechanism, text: &str) -> Result<(u32, Secret), St
         None => ("-1", text),
     };
     let password = rest.strip_prefix("password=").ok_or_else(wrong)?;
+    // Both an explicit -1 and a missing count select the default.
     let iterations = if iterations == "-1" { FEWEST_ITERATIONS } else { iterations.parse().map_err(|_| wrong())? };
     if iterations < FEWEST_ITERATIONS {
         return Err(format!(

@@ -17,6 +17,7 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
     let names = tool.groups(admin).await?;
     let mut groups = Vec::new();
     for outcome in admin.describe_groups(names).await.into_values() {
+        // `unless_share` turns a share group into the error of a missing group, as in Kafka's tool.
         groups.push(outcome.and_then(unless_share)?);
     }
 
@@ -65,6 +66,7 @@ fn displayed(group: &GroupDescription) -> GroupDescription {
 /// `rows` is the number of rows in the group's table.
 fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> bool {
     let id = terminal::visible(&group.group_id);
+    // As in Kafka's tool, `complain` writes to standard output and `error` to standard error.
     match group.state.as_str() {
         "Dead" => {
             complain(printed, &format!("Consumer group '{id}' does not exist."));
@@ -162,22 +164,25 @@ fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &
 }
 
 /// Prints the table of members, in the widths of Kafka's tool. The header is printed also for a group without members.
+/// `has_members` is false for such a group and for a dead one, whose columns then get their minimum widths.
 fn members(group: &GroupDescription, verbose: bool, has_members: bool, printed: &mut Printed) {
     let shown: &[GroupMember] = if has_members { &group.members } else { &[] };
     let widest =
         |least: usize, length: fn(&GroupMember) -> usize| shown.iter().map(length).max().unwrap_or(0).max(least);
     let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
     let consumer = widest(MIN_COLUMN_WIDTH, |member| member.member_id.len());
+    // The minimum of 17 is the length of the title GROUP-INSTANCE-ID.
     let instance = widest(17, |member| member.instance_id.as_ref().map_or(0, String::len));
     let host = widest(MIN_COLUMN_WIDTH, |member| member.host.len());
     let client = widest(MIN_COLUMN_WIDTH, |member| member.client_id.len());
 
     let with_instances = shown.iter().any(|member| member.instance_id.is_some());
     let current = shown.iter().map(|member| partitions(&member.assignment).len()).max().unwrap_or(0).max(20);
+    // `member.target` is the assignment that the member is moving to.
     let wanted = |member: &GroupMember| partitions(member.target.as_deref().unwrap_or_default()).len();
     let target = shown.iter().map(wanted).max().unwrap_or(0).max(20);
     // A member is upgraded if it uses the consumer protocol (KIP-848) instead of the classic one. Only a group with
-    // both kinds gets the column UPGRADED.
+    // both kinds gets the column UPGRADED. `upgraded` is `None` if the broker does not report it.
     let speaks = |new: bool| shown.iter().any(|member| member.upgraded == Some(new));
     let is_migrating = speaks(true) && speaks(false);
 

@@ -31,6 +31,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
             Err(error) => return Err(error.into()),
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
+            // `complain` prints an error as Kafka's tool does: on standard output, and without changing the exit code.
             complain(
                 printed,
                 &format!(
@@ -64,7 +65,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
     Ok(())
 }
 
-/// The offsets of a plan. Prints a warning for each one that differs from its target.
+/// The offsets of a plan. Prints a warning for each clamped offset, and for each time that no record has reached.
 pub(crate) fn new_offsets(
     plans: Each<TopicPartition, PlannedOffset>,
     printed: &mut Printed,
@@ -90,6 +91,7 @@ pub(crate) fn new_offsets(
         }
         planned.insert(key, plan.offset);
     }
+    // `java::partitions` gives the order of a Java hash map, as in Kafka's tool.
     for TopicPartition { topic, partition } in java::partitions(without_record) {
         printed.line(format!(
             "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
@@ -101,6 +103,7 @@ pub(crate) fn new_offsets(
 /// Reads the file of `--from-file`, if that flag is given.
 fn offsets_file(tool: &ConsumerGroups, groups: &[String]) -> Result<Option<OffsetsFile>, Trouble> {
     let Some(path) = &tool.target.from_file else { return Ok(None) };
+    // `Trouble::Call` is a usage error, and `Trouble::Cluster` an error from the cluster.
     let file = OffsetsFile::read(path).map_err(|failure| Trouble::Call(failure.to_string()))?;
     if tool.group.len() != 1 && file.has_rows_without_group() {
         let message = "with several groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET";
@@ -154,7 +157,8 @@ async fn targets(
     Ok(keys.into_iter().map(|key| (key, target)).collect())
 }
 
-/// The partitions that `--topic` names; topics that cannot be described come with their errors.
+/// The partitions that `--topic` names. Each topic that cannot be described is added to `missing`, with its error as
+/// Java prints an exception.
 async fn partitions(
     tool: &ConsumerGroups,
     admin: &Admin,
@@ -196,6 +200,7 @@ pub(crate) fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: 
 }
 
 /// Deletes one group's offsets for the named topics, and prints the outcome for each partition.
+/// It fails only for wrong usage. Errors from the cluster are printed, in the words and layout of Kafka's tool.
 pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let [group] = tool.group.as_slice() else {
         return Err(Trouble::Call("Option [delete-offsets] takes exactly one --group".to_owned()));
@@ -210,6 +215,7 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
     let mut rows: Vec<(String, String, String)> =
         missing.into_iter().map(|(topic, words)| (topic, "-".to_owned(), format!("Error: {words}"))).collect();
 
+    // This covers only the partitions in the request, and not the topics in `missing`.
     let mut all_succeeded = true;
     match admin.delete_group_offsets(group, keys.clone()).await {
         Ok(outcomes) => {
@@ -219,6 +225,7 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
                     outcome.map_or_else(|error| format!("Error: {}", message(&error)), |()| "Successful".to_owned());
                 rows.push((key.topic.to_string(), key.partition.to_string(), status));
             }
+            // `complain` prints an error as Kafka's tool does: on standard output, and without changing the exit code.
             match all_succeeded {
                 true => printed.line(format!("Request succeeded for deleting offsets from group {group}.")),
                 false => complain(printed, "Encountered some partition-level error, see the follow-up details."),

@@ -22,8 +22,8 @@ const BUSY: &str = "Cannot execute because there is an existing partition assign
 const RUN_VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
     throttle is removed.";
 
-/// Checks the plan, prints the current assignment for a rollback, and starts the moves. `plan` has each partition's new
-/// replicas, and `directories` the target log directories of replicas.
+/// Checks the plan, prints the current assignment as a plan that would undo it, and starts the moves. `plan` has each
+/// partition's new replicas, and `directories` the target log directories of replicas. `tool` has the command's flags.
 pub(super) async fn run(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -61,12 +61,15 @@ pub(super) async fn run(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback",
         plan_text(&current, &directories_of(admin, &current).await)
     ));
-    // A negative throttle means none. The throttles are set first, so that the moves are limited from their start.
+    // The first rate limits the copying between brokers, and the second that between a broker's log directories. A
+    // negative rate means no throttle. The throttles are set first, so that the moves are limited from their start.
     if tool.throttle >= 0 || tool.replica_alter_log_dirs_throttle >= 0 {
         printed.line(RUN_VERIFY);
+        // The throttle between brokers also covers the reassignments that are already in progress, in `moving`.
         throttles::set(tool, admin, &moving, plan, &current, directories, printed).await?;
     }
 
+    // A target of `None` would cancel the partition's reassignment.
     let targets = plan.iter().map(|(key, nodes)| (key.clone(), Some(nodes.clone())));
     let outcomes = admin.alter_partition_reassignments(targets).await;
     refused(
@@ -164,6 +167,7 @@ pub(super) async fn cancel(
         })
         .collect();
     match back.is_empty() {
+        // Unlike `line`, `text` adds no line break.
         true => printed.text("None of the specified partition moves are active."),
         false => move_directories(tool, admin, back, printed).await?,
     }

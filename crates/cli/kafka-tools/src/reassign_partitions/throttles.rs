@@ -24,8 +24,11 @@ struct Route {
     destinations: BTreeSet<i32>,
 }
 
-/// Sets the throttles whose flags are not negative. `moving` has the reassignments in progress, `plan` the new
-/// replicas, and `current` the present replicas of the plan's partitions.
+/// Sets the throttles for replication between brokers and for moves between log directories. A negative rate, which is
+/// the flags' default, leaves that throttle unchanged.
+///
+/// `moving` has the reassignments in progress, `plan` the new replicas, and `current` the present replicas of the
+/// plan's partitions. `directories` has the replicas that move to another log directory.
 pub(super) async fn set(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -36,7 +39,8 @@ pub(super) async fn set(
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     if tool.throttle >= 0 {
-        // A throttle has two parts: each topic lists its throttled replicas, and each broker has the rate.
+        // A throttle has two parts: each topic lists its throttled replicas, and each broker has the rate. Setting a
+        // topic's list replaces it, so the routes include the moves that are already in progress.
         let routes = routes(moving, plan, current);
         alter(admin, topic_changes(&routes)).await?;
         let brokers: BTreeSet<i32> =

@@ -13,6 +13,7 @@ use crate::printed::{Printed, message};
 
 /// Prints the state of the plan's moves, between brokers and between directories. It removes the throttles once nothing
 /// moves any more.
+/// `plan` has each partition's target replicas, and `directories` has the target directory of each replica that moves.
 pub(super) async fn run(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -37,6 +38,7 @@ pub(super) async fn run(
 async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result<bool, Failure> {
     let all_partitions = None;
     let moving = admin.list_partition_reassignments(all_partitions).await?;
+    // A partition that is not being reassigned has either reached its target or not, which only its replicas show.
     let settled_topics: BTreeSet<&str> =
         plan.keys().filter(|key| !moving.contains_key(key)).map(|key| &*key.topic).collect();
     let described = admin.describe_topics(settled_topics).await;
@@ -48,6 +50,7 @@ async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result
         }
         let replicas = match described.get(&*key.topic) {
             Some(Ok(topic)) => {
+                // A topic's description has its partitions sorted by index.
                 let index = topic.partitions.binary_search_by_key(&key.partition, |partition| partition.partition);
                 index.ok().map(|index| topic.partitions[index].replicas.clone())
             }
@@ -113,6 +116,7 @@ pub(super) async fn directory_moves(admin: &Admin, targets: &Directories) -> BTr
     let brokers: BTreeSet<i32> = targets.keys().map(|replica| replica.broker).collect();
     let mut current = Directories::new();
     let mut future = Directories::new();
+    // The replicas of a broker or a directory that returns an error get `Move::NoReplica`, which keeps the throttles.
     for (broker, outcome) in admin.describe_log_dirs(brokers).await {
         for (path, directory) in outcome.unwrap_or_default() {
             for (partition, replica) in directory.into_iter().flat_map(|directory| directory.replicas) {

@@ -7,6 +7,7 @@ use super::{Column, ShareGroups, table};
 use crate::consumer_groups::describe::partitions;
 use crate::printed::Printed;
 
+/// A column is a title and a minimum width. `table` shows the columns of epochs only with `--verbose`.
 const OFFSETS: &[Column] =
     &[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("LEADER-EPOCH", 13), ("START-OFFSET", 13), ("LAG", 0)];
 const MEMBERS: &[Column] = &[
@@ -27,7 +28,8 @@ const STATE: &[Column] = &[
     ("#MEMBERS", 0),
 ];
 
-/// Prints one table for each group: its members, its state, or by default its offsets.
+/// Prints a table for each group: its members, its state, or by default its offsets. A table without rows is omitted.
+/// The first group that cannot be described ends the command.
 pub(super) async fn run(
     tool: &ShareGroups,
     admin: &Admin,
@@ -36,15 +38,18 @@ pub(super) async fn run(
 ) -> Result<(), AdminError> {
     for (id, group) in admin.describe_share_groups(groups).await {
         let group = group?;
+        // This escapes control characters in the id if the output is a terminal.
         let name = terminal::name(&id);
         let (columns, rows) = if tool.members {
             (MEMBERS, members(&group))
+        // `--state` has an optional value, which only `--list` uses.
         } else if tool.state.is_some() {
             (STATE, vec![state(admin, &group).await?])
         } else {
             (OFFSETS, offsets(admin, &id).await?)
         };
         if columns != OFFSETS && group.members.is_empty() {
+            // `error` only writes to standard error, and does not change the exit code.
             printed.error(format!("\nShare group '{name}' has no active members."));
         }
         if !rows.is_empty() {

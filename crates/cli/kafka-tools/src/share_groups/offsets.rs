@@ -34,20 +34,24 @@ pub(super) async fn reset(
         _ => {}
     }
 
-    // A target is a position such as "earliest" or a time, and the plan resolves it to an offset. `new_offsets` warns
-    // of each offset that differs from its target.
+    // A target is a position such as "earliest" or a time. `plan_share_group_offsets` resolves each to an offset, and
+    // changes nothing. `new_offsets` extracts the offsets. It warns if one was clamped to the partition's range, or if
+    // no record is as late as the target time, in which case the latest offset is used.
     let planned = admin.plan_share_group_offsets(group, targets(tool, admin, group).await?).await;
     let offsets = planned.and_then(|planned| new_offsets(planned, printed)).map_err(failure)?;
     if tool.execute && !offsets.is_empty() {
         for (key, result) in admin.alter_share_group_offsets(group, &offsets).await.map_err(failure)? {
+            // `about` adds the partition to the error message.
             result.map_err(|error| failure(error).about(key))?;
         }
     }
 
     // Kafka's tool prints the partitions in the order of a Java hash map.
     let keys = java::partitions(offsets.keys().cloned().collect());
+    // `export` and `show` are shared with `kafka-consumer-groups`, so they take a list of groups.
     let plans = [(group.to_owned(), keys.into_iter().map(|key| (key.clone(), offsets[&key])).collect())];
     if tool.export {
+        // With `one_group`, the CSV lines leave out the group.
         let one_group = true;
         export(&plans, one_group, printed)
     } else {
@@ -85,12 +89,14 @@ async fn targets(
 /// topic gets its error.
 pub(super) async fn delete(admin: &Admin, group: &str, topics: &[String], printed: &mut Printed) {
     let results = admin.delete_share_group_offsets(group, topics).await.unwrap_or_else(|error| {
+        // As in Kafka's tool, this prints to standard output and does not change the exit code.
         complain(printed, &message(&error));
         topics.iter().map(|topic| (topic.clone(), Err(error.clone()))).collect()
     });
     let rows = results.into_iter().map(|(topic, result)| {
         vec![topic, result.map_or_else(|error| format!("Error: {}", message(&error)), |()| "Successful".to_owned())]
     });
+    // Each column has a title and a minimum width. `verbose` only affects columns of epochs, and there are none here.
     let verbose = false;
     printed.text(format!("\n{}", table(&[("TOPIC", 15), ("STATUS", 0)], rows.collect(), verbose)));
 }

@@ -21,12 +21,14 @@ pub(super) async fn run(
             } else {
                 let id = terminal::name(&id);
                 printed.line(format!("\nError: No topology description is stored for streams group '{id}'."));
+                // This sets the exit code to 1.
                 printed.fail();
             }
         }
         return Ok(());
     }
 
+    // This is only a notice on standard error. The table still follows, and the exit code does not change.
     if group.members.is_empty() {
         printed.error(format!("Streams group '{}' has no active members.", terminal::name(&group.group_id)));
     }

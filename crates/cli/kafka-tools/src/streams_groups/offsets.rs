@@ -27,6 +27,7 @@ async fn scope(
 }
 
 /// Computes and prints the group's new offsets, and with `--execute` commits them.
+/// The caller has checked that the group has no members.
 pub(super) async fn reset(
     tool: &StreamsGroups,
     admin: &Admin,
@@ -34,14 +35,21 @@ pub(super) async fn reset(
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     let id = &group.group_id;
+    // These are the flags that say where the offsets go, such as `--to-earliest` or `--from-file`.
     let target = tool.target.target();
+    // This is false with `--all-groups`, however many groups exist.
     let is_one_group = tool.group.len() == 1;
     let targets = if let Some(path) = &target.from_file {
         let file = OffsetsFile::read(path)?;
         if !is_one_group && file.has_rows_without_group() {
             return Err(Failure::new("with several groups, each line must be GROUP,TOPIC,PARTITION,OFFSET"));
         }
-        file.targets(id)
+        let targets = file.targets(id);
+        // As in Kafka's tool, this goes to standard output and does not change the exit code.
+        if targets.is_empty() {
+            crate::consumer_groups::complain(printed, &format!("No reset plan for group {id} found"));
+        }
+        targets
     } else {
         let missing = || Failure::new("--reset-offsets needs a target, such as --to-earliest or --to-offset");
         // `shared` is the one target that the flags give to all partitions, such as "earliest" or a time.
@@ -49,11 +57,14 @@ pub(super) async fn reset(
         scope(tool, admin, group).await?.into_iter().map(|key| (key, target)).collect()
     };
 
+    // This resolves each partition's target to an offset, and commits the offsets only with `--execute`.
     let offsets = reset_offsets(admin, id, targets, tool.execute).await?;
+    // `error` writes to standard error, and does not change the exit code.
     if !tool.execute && !tool.dry_run {
         printed.error("Nothing was changed: use --execute to apply these offsets, or --dry-run to only show them.");
     }
     if tool.export {
+        // A line names its group only if there are several.
         offsets
             .iter()
             .for_each(|(key, offset)| printed.line(csv::line((!is_one_group).then_some(id.as_str()), key, *offset)));

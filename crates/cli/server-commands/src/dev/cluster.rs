@@ -77,6 +77,7 @@ impl Cluster {
         nodes.start().await?;
         report(layout, nodes).print(self.json)?;
         while let Some(event) = nodes.next().await {
+            // The only other event is that a node has become ready.
             if let Event::Exited(id, status) = event {
                 terminal::warn(&format!(
                     "node {id} has exited ({status}); its log is {}\nStart it again with: vltava serve {}",
@@ -91,6 +92,7 @@ impl Cluster {
 }
 
 /// What the command prints when the cluster is ready: its addresses, and each node's process and files.
+/// The lines and the table are the text output, and the fields from `set` are the document for `--json`.
 fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let mut table = Table::new(&["NODE", "PID", "ADDRESS", "METRICS", "LOG"]);
     let mut described = Vec::new();
@@ -114,11 +116,14 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let bootstrap = layout.ids().map(|id| layout.address(id)).collect::<Vec<_>>().join(",");
     let mut report = Report::new();
     report.line(format!("Vltava {}, cluster {}", env!("CARGO_PKG_VERSION"), layout.cluster_id()));
+    // The Schema Registry, the consoles and the REST proxy have no URL if they were not started, as when their port is
+    // in use.
     let registry = layout.registry_url().map(|url| format!("schema.registry.url={url}\n"));
     report.lines(format!("bootstrap.servers={bootstrap}\n{}", registry.unwrap_or_default()));
-    // Not fitted to the terminal: a truncated path cannot be copied.
+    // `None` sets no width and `data` prints the text as it is, because a truncated path cannot be copied.
     report.data(table.text(None));
 
+    // Each node can have a console. The text names the first, and the document has all of them.
     if let Some(url) = layout.ids().find_map(|id| layout.console_url(id)) {
         report.line(format!("Open the console: {url}"));
     }

@@ -52,6 +52,7 @@ pub(super) struct Layout {
     cluster_id: String,
     nodes: NodeId,
     port: u16,
+    /// The keys and values of `--set`.
     set: Vec<(String, String)>,
     /// The address of the first node's Schema Registry, unless `--set` decides about registries.
     registry: Option<String>,
@@ -178,6 +179,7 @@ impl Layout {
             disk.create_dir_all_durably(&self.node_directory(id)).map_err(failed)?;
             let text = Properties::write(&self.properties(id));
             let text = format!("# `vltava dev cluster` replaces this file at every start. Use its --set flag.\n{text}");
+            // This file needs no fsync, because every start writes it again.
             disk.write_replacing(&self.configuration(id), text.as_bytes()).map_err(failed)?;
             format.run(&disk, &settings, &Clock::system())?;
         }
@@ -198,6 +200,7 @@ impl Layout {
         let pairs: Vec<String> = self.properties(id).iter().map(|(key, value)| format!("{key}={value}")).collect();
         let no_file = None;
         let (settings, mut warnings) = config_file::load(no_file, &pairs)?;
+        // This warns if `default.replication.factor` exceeds the number of nodes.
         warnings.extend(roles::replication_warning(&settings, self.nodes));
         // This rejects the settings of a service that this build lacks.
         services::check_features(&settings)?;
@@ -209,7 +212,8 @@ impl Layout {
         Ok(settings)
     }
 
-    /// A node's `server.properties`. Each later source overrides the earlier ones, so `--set` can change the defaults.
+    /// A node's `server.properties`: its identity, the defaults of a development cluster, its services, and the keys of
+    /// `--set`. Those come last, and `pairs::set` replaces an earlier value, so they override the defaults.
     fn properties(&self, id: NodeId) -> Vec<(String, String)> {
         let replicas = self.nodes.min(3).to_string();
         let min_isr = self.nodes.min(2).to_string();
@@ -236,6 +240,8 @@ impl Layout {
         for (key, value) in defaults.iter() {
             pairs::set(&mut pairs, key, value);
         }
+        // `REGISTRY_KEY`, `PROXY_KEY` and `CONSOLE_KEY` each turn on a service within the node, and give its listener's
+        // address.
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, REGISTRY_KEY, address);
         }

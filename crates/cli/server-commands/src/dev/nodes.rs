@@ -72,7 +72,8 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    /// Starts one node's process with a thread that reads its standard output, and writes the node's pid file.
+    /// Starts one node's process with a thread that reads its standard output. Its standard error is its log file.
+    /// The node's pid file lets the user send it a signal, for example to try a failover.
     #[expect(
         clippy::disallowed_methods,
         reason = "a child process needs a descriptor, which runtime::Disk does not give"
@@ -96,6 +97,7 @@ impl<'a> Nodes<'a> {
         let sender = self.output.0.clone();
         let reader = runtime::spawn_thread("node-output", move || read_output(id, stdout, &sender));
         // `next` waits for the reader to report each child's end, so a child without a reader must not be listed.
+        // Dropping that child closes its standard input, which stops it.
         if reader.is_ok() {
             self.children.insert(id, child);
         }
@@ -171,7 +173,8 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// Reads a node's standard output until it closes. Reports the last line of the start page (`READY_LINE`), and the end.
+/// Reads a node's standard output until it closes. Reports `READY_LINE`, which a node prints once it serves clients,
+/// and the end.
 fn read_output(id: NodeId, stdout: Option<ChildStdout>, sender: &mpsc::UnboundedSender<Output>) {
     let lines = stdout.into_iter().flat_map(|stdout| BufReader::new(stdout).split(b'\n').map_while(Result::ok));
     // A send fails only when the command is about to exit.

@@ -81,6 +81,7 @@ fn fields(record: &ControlRecord) -> Option<(&'static str, String)> {
             ("KRaftVoters", format!(r#"{{"version":{},"voters":[{}]}}"#, body.version, voters.join(",")))
         }
         ControlRecord::LeaderChange(body) => {
+            // `voters` is the whole quorum, and `granting_voters` are those that voted for the new leader.
             let voters =
                 body.voters.iter().map(|voter| elector(voter.voter_id, voter.voter_directory_id, body.version));
             let granting = body
@@ -100,7 +101,7 @@ fn fields(record: &ControlRecord) -> Option<(&'static str, String)> {
     })
 }
 
-/// A voter, in the form that the record's version uses.
+/// A voter of a `LeaderChange` as JSON. The directory id exists from version 1 of that record.
 fn elector(id: i32, directory: Uuid, version: i16) -> String {
     match version {
         0 => format!(r#"{{"voterId":{id}}}"#),

@@ -128,6 +128,8 @@ fn metadata<E: std::fmt::Display>(described: Result<DescribedRecord, E>) -> Stri
 }
 
 /// The key and the value of a coordinator's record as JSON. A tombstone's value is `<DELETE>`.
+/// `log` selects the coordinator whose record types apply. Only the key has the type, so the value is omitted if the
+/// key is missing or cannot be decoded.
 fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
     let Some(described) = key.map(|key| describe_key(log, key.clone())) else { return (None, None) };
     match described {
@@ -156,8 +158,7 @@ fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) 
 
 /// A coordinator record in the format of Kafka's console consumer:
 /// `{"key":{"type":1,"data":{…}},"value":{"version":3,"data":{…}}}`. Unknown kinds and those outside `kinds` are
-/// omitted. An empty `kinds` selects all.
-/// The result is `None` for an omitted record. A kind is the record type in the key.
+/// omitted, which gives `None`. A kind is the record type in the key, and an empty `kinds` selects all.
 pub fn document(
     log: CoordinatorLog,
     kinds: &[i16],
@@ -181,7 +182,7 @@ pub fn document(
     Ok(Some(format!(r#"{{"key":{{"type":{},"data":{}}},"value":{value}}}"#, key.number, json(&key.fields))))
 }
 
-/// The value as JSON, the fields in the order of their table.
+/// The value as JSON, with the fields in the order of the record's schema.
 pub(crate) fn json(described: &Described) -> String {
     let text = |text: &str| serde_json::Value::from(text).to_string();
     match described {

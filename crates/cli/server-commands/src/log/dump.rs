@@ -91,13 +91,16 @@ impl Dump {
 
     /// Prints the batches of a segment or a metadata snapshot and, with `--records`, the records of each intact batch.
     fn batches(&self, disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
+        // The decoder turns keys and values into text. The directory's name gives the topic, and the records of
+        // internal topics are decoded by their schemas.
         let decoder = match kind {
             FileKind::Checkpoint => Decoder::ClusterMetadata,
             _ => topic_of(path).map_or(Decoder::Text, |topic| Decoder::for_topic(&topic)),
         };
         let mut file = BatchFile::open(disk, path)?;
         printer.file(path, kind)?;
-        while let Some(found) = file.next_found()? {
+        // A read error must end the file's section too, or the JSON would be malformed.
+        while let Some(found) = file.next_found().or_else(|error| printer.file_end().and(Err(error)))? {
             match found {
                 Found::Corruption(damage) => printer.damage(path, damage)?,
                 Found::Batch { position, bytes } => {
@@ -153,7 +156,8 @@ impl Dump {
     }
 }
 
-/// Prints a file that has no record batches, such as an index, and then the corruptions in it.
+/// Prints a file that has no record batches, such as an index, and then the corruptions in it. Unlike a segment, it is
+/// read as a whole before anything is printed.
 fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
     let (content, damages) = read_small(disk, path, kind)?;
     printer.file(path, kind)?;
@@ -190,7 +194,7 @@ fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Wr
         }
         SmallFile::ProducerSnapshot(entries) => {
             for entry in entries {
-                // A negative offset means that the producer has no open transaction.
+                // A negative offset means that the producer has no open transaction. `dash` prints that as `-`.
                 let open = Some(entry.transaction_first_offset).filter(|offset| *offset >= 0);
                 let text = format!(
                     "producer {} epoch {} last sequence {} last offset {} coordinator epoch {} transaction from {} at {}",
@@ -398,5 +402,22 @@ impl<W: Write> Printer<W> {
                 "value": parsed(&value),
             }),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_well_formed_after_a_read_error() {
+        // A directory can be opened, but not read.
+        let files = [(PathBuf::from(env!("CARGO_MANIFEST_DIR")), FileKind::Log)];
+        let dump = Dump { paths: Vec::new(), records: false, base64: false, json: true };
+        let mut printer = Printer { out: Vec::<u8>::new(), json: true, any: false, damages: Vec::new() };
+        dump.print(&files, &mut printer).unwrap();
+
+        let printed: Value = serde_json::from_slice(&printer.out).unwrap();
+        assert_eq!(printed["errors"][0]["kind"], "file");
     }
 }

@@ -10,7 +10,9 @@ use terminal::exit::Failure;
 /// How many levels of subdirectories are searched below a path.
 const MAX_DEPTH: usize = 3;
 
-/// The files at or below these paths, sorted by name. A file that is named explicitly must be a Kafka file.
+/// The Kafka files at or below these paths, in the order of the paths, and sorted by name within a directory.
+/// A Kafka file is one whose name `FileKind::of` recognizes, such as a segment, an index or a checkpoint. Any other
+/// file is skipped in a directory, and is an error if it is named explicitly.
 pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failure> {
     let disk = Disk::os();
     let mut files = Vec::new();

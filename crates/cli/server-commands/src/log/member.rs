@@ -9,7 +9,8 @@ use wire::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use wire::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use wire::{Message, Reader};
 
-/// The fields of a group's record, with the members' data decoded if they are consumers.
+/// Takes the decoded fields of a classic group's `GroupMetadataValue` record, and also decodes its members' data if
+/// they are consumers. Other protocol types, such as `connect`, have their own formats, so their data stays bytes.
 pub(super) fn with_members(fields: Described) -> Described {
     let Described::Fields(mut fields) = fields else { return fields };
     let consumers = |(name, value): &(String, Described)| {

@@ -84,10 +84,12 @@ impl Outlines {
 }
 
 impl Verify {
+    /// Checks the Kafka files at or below the paths, and the journals (write-ahead logs) of their log directories.
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let disk = Disk::os();
         let files = find(&self.paths)?;
         let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
+        // `table` is for the text output. `rows` is for `--json`, and includes intact files of every kind.
         let mut rows = Vec::new();
         let mut corruptions: Vec<(PathBuf, Corruption)> = Vec::new();
         let mut outlines = Outlines::default();
@@ -104,6 +106,8 @@ impl Verify {
 
             let of_all = format!("{} of {} files", index + 1, files.len());
             let (counted, file_corruptions) = check(&disk, path, *kind, &of_all, &mut outlines);
+            // An unconfirmed gap is a range of missing offsets that compaction may explain. It gets a note and is no
+            // corruption. The JSON has its first and its last offset.
             notes.extend(describe_unconfirmed(path, &counted.unconfirmed));
             let unconfirmed = counted.unconfirmed.iter().map(|gap| [gap.offsets.start, gap.offsets.end - 1]);
             let unconfirmed: Vec<_> = unconfirmed.collect();
@@ -247,7 +251,14 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
         match found {
             Found::Corruption(damage) => corruptions.push((path.to_owned(), damage)),
             Found::Batch { position, bytes } => {
-                let Ok(batch) = BatchView::parse(&bytes) else { continue };
+                // `parse` rejects record formats 0 and 1, which a segment may have but a snapshot may not.
+                let batch = match BatchView::parse(&bytes) {
+                    Ok(batch) => batch,
+                    Err(error) => {
+                        corruptions.push((path.to_owned(), Corruption { position, reason: error.to_string() }));
+                        continue;
+                    }
+                };
                 match batch.check_crc() {
                     Err(error) => {
                         corruptions.push((path.to_owned(), Corruption { position, reason: error.to_string() }))
@@ -300,4 +311,23 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corrup
         }
     }
     Ok(corruptions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_of_format_0_in_a_snapshot_is_corruption() {
+        // Offset 0, length 14, zeros for the CRC, the format and the attributes, and a null key and value.
+        let mut message = [0_u8; 26];
+        message[11] = 14;
+        message[18..].fill(0xff);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("snapshot.checkpoint");
+        Disk::os().write_durably(&path, &message).unwrap();
+
+        let (_, corruptions) = snapshot(&Disk::os(), &path).unwrap();
+        assert_eq!(corruptions[0].1.position, 0);
+    }
 }

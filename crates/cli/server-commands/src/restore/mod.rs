@@ -101,7 +101,8 @@ impl Restore {
             return rehearsal::run(&self);
         }
 
-        // A configuration that is valid only with the URL has no store of its own.
+        // This is the store that the configuration names by itself. An error is ignored, because the configuration may
+        // be valid only with the URL that is added next.
         let configured = self.settings().ok().and_then(|settings| settings.store());
         self.set.push(format!("vltava.store.url={}", self.url.as_deref().unwrap_or_default()));
         let settings = self.settings()?;
@@ -118,6 +119,7 @@ impl Restore {
             )));
         }
 
+        // `names_other_controllers` looks for another node in `controller.quorum.bootstrap.servers`.
         let has_peers = settings.quorum_voters().len() > 1
             || !(settings.is_broker() && settings.is_controller())
             || broker::names_other_controllers(&settings);
@@ -151,9 +153,11 @@ impl Restore {
         if !(self.dry_run || self.read_only || self.take_over) {
             runtime.block_on(crate::silent_owner::check_stopped(&store, &restore.format.cluster_id))?;
         }
+        // This reads the backup from the bucket, and formats the node's directories. It formats nothing in a dry run,
+        // or if objects are lost and `--accept-loss` is not given.
         let restored = match runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system())) {
             // A container's start script runs this command for each new broker, also after the restored cluster has
-            // started.
+            // started. `UsedClusterId` means that a cluster with this id has already run on the bucket.
             Err(broker::RestoreError::UsedClusterId(id)) if self.from_env && !settings.is_controller() => {
                 let mut report = Report::new();
                 report.line(format!("cluster {id} was already restored, so this broker joins it when it starts"));
@@ -190,28 +194,37 @@ impl Restore {
     /// The node's settings from the file, `--set` and, with `--from-env`, the variables. Their warnings are dropped.
     fn settings(&self) -> Result<config::Settings, Failure> {
         Ok(match self.from_env {
+            // The empty list stands for the `--default` arguments, which this command does not have.
             true => crate::serve::load_environment(self.config.as_deref(), &self.set, &[])?.0.settings,
             false => config_file::load(self.config.as_deref(), &self.set)?.0,
         })
     }
 }
 
+/// Records a failure in the report, which is still printed.
 fn refuse_loss(report: &mut Report, store: &Store) {
     let remedy =
         "objects are missing or corrupt, so the node was not formatted; put the objects back, or add --accept-loss";
     report.refuse("bucket", store.url(), remedy);
 }
 
-/// The report of what the bucket holds, and of what a restore cannot bring back.
+/// The report of what the bucket holds, and of what a restore cannot bring back. `report.line` adds text, and
+/// `report.set` adds a field for `--json`.
+///
+/// A partition's kind is `diskless` (its records are written directly to the bucket), `tiered` (its rolled segments are
+/// uploaded) or `classic` (its records are only on the brokers). A gap is a range of committed records that cannot be
+/// restored. A rehearsal is a restore into a temporary read-only node.
 fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     let mut report = Report::new();
     let mut partitions = Vec::new();
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
-    // Connect's partitions without gaps get no rows. They are counted by topic and kind (diskless, tiered or classic).
+    // Connect's offset and status partitions get a row only if they have gaps. The others are counted by topic and
+    // kind.
     let mut of_connect: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for partition in &restored.partitions {
         let start = partition.offsets.start;
         let end = partition.offsets.end;
+        // A gap's end is exclusive. The table shows its last offset, and the JSON its end.
         let gaps: Vec<String> = partition.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
         if gaps.is_empty() && is_connect_bookkeeping(&partition.topic) {
             *of_connect.entry((partition.topic.as_str(), partition.kind)).or_default() += 1;
@@ -229,7 +242,8 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         partitions.push(json!({ "topic": partition.topic, "partition": partition.partition, "kind": partition.kind, "start": start, "end": end, "gaps": gaps }));
     }
 
-    // Only the first node of a restore reads the partitions, so the others have none to show.
+    // The command runs on each node of the new cluster. Only the first run reads the partitions and the groups'
+    // offsets, so the others have none to show.
     if !restored.partitions.is_empty() {
         report.table(&table, "");
         for ((topic, kind), count) in of_connect {
@@ -243,6 +257,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     }
 
     let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
+    // The restored metadata is as of this time, at which the old cluster uploaded it.
     let at = time::format(restored.metadata_ms);
     report.line(match restored.joins {
         true => "the restored cluster already runs, so this node joins it".to_owned(),
@@ -255,8 +270,8 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         advise_on_replicas(restored, &mut report);
     }
 
-    // A receipt is an object in which a broker lists its uploads. A missing object is noticed only up to the last
-    // receipt.
+    // A receipt is an object in which a broker of the old cluster lists its uploads. `until` is the time of its last
+    // one. No receipt lists the uploads after that time, so the loss of one of them can go unnoticed.
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -275,7 +290,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
 
-    // `not_carried` describes the state that a restore does not bring back.
+    // Each entry of `not_carried` names state that a restore does not bring back, and the effect on applications.
     for line in restored.not_carried.iter() {
         report.line(format!("not carried: {line}"));
     }
@@ -289,6 +304,8 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     if restored.partitions.iter().any(|partition| !partition.gaps.is_empty()) {
         report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");
     }
+    // An object whose name ends in `.log` is a tiered segment. `--verify-gib` limits how much of these is downloaded
+    // and checked, so with 0 the restore does not notice corruption within one.
     if restored.unreadable.iter().any(|name| name.ends_with(".log")) {
         report.line(
             "a corrupt segment is dropped as a whole; with --verify-gib 0, one of full length stays, and only fetches \

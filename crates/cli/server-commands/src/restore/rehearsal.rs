@@ -30,7 +30,7 @@ const LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 const STORE_URL: &str = "vltava.store.url";
 /// An unusual id, so that the dynamic configs of no production broker apply.
 const NODE_ID: NodeId = 1_000_000;
-/// The default is half of the machine's memory, which a production node on the same machine has already.
+/// The default is half of the machine's memory, which a production node on the same machine already uses.
 const MEMORY: (&str, &str) = ("vltava.memory.bytes", "2147483648");
 
 /// The prefixes of the keys that say how to reach the store, how long records and offsets are kept, and how large
@@ -60,6 +60,7 @@ const CARRIED: &[&str] = &[
 /// Runs the rehearsal.
 /// It restores into a new directory, serves until a signal arrives, and deletes the directory whatever the outcome.
 pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
+    // `.0` takes the file's keys, and drops the warnings about its lines.
     let production = match &command.config {
         Some(file) => pairs::with_warnings(file)?.0,
         None => Pairs::new(),
@@ -88,7 +89,7 @@ pub(super) fn run(command: &Restore) -> Result<ExitCode, Failure> {
     let options = ServerOptions { loggers: Loggers::start("warn")?, ..ServerOptions::new(settings) };
     let no_busy_polling = Duration::ZERO;
     let runtime = runtime::serving_threads("vltava", options.settings.most_threads(), no_busy_polling)?;
-    // Before the directory exists, so that no signal leaves it behind.
+    // The signals are caught before the directory exists, so that no signal leaves it behind.
     let mut signals = runtime.block_on(async { StopSignals::listen() })?;
     create_private(&path)?;
     terminal::note(&format!("the rehearsal keeps its files in {}", path.display()));
@@ -123,8 +124,10 @@ impl Rehearsal<'_> {
             restored = self.restore(&options.settings) => restored?,
             () = signals.any() => return Err(interrupted()),
         };
+        // The report lists what the bucket holds, and what cannot be restored. `true` words it for a rehearsal.
         let mut report = describe(&restored, true);
         // The restore formats nothing if objects are missing or corrupt, unless the user has accepted the loss.
+        // `refuse_loss` records that as a failure, so `print` returns exit code 1.
         if !restored.is_formatted {
             refuse_loss(&mut report, &self.store);
             return Ok(report.print(self.command.json)?);
@@ -184,7 +187,9 @@ fn is_carried(key: &str) -> bool {
     CARRIED.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// The node's keys. Both listeners need the password, because other users of the machine can reach a loopback port.
+/// The node's keys, from the production file and from `overrides`, which has those of `--set` and the store's URL. The
+/// store is the object store with the backup. The listeners for clients and for the controller both need the password,
+/// because other users of the machine can reach a loopback port.
 fn node_properties(
     production: &[(String, String)],
     overrides: &[(String, String)],
@@ -200,7 +205,8 @@ fn node_properties(
 
     // Later values win: those of a node without a file, then production's carried keys, `--set`, and the fixed keys.
     let mut keys = Settings::zero_configuration_properties();
-    // The production file's limits must meet the defaults that they met there.
+    // A node without a file has some special values, such as no initial rebalance delay. A carried key that the
+    // production file does not set must have its normal default instead, as it has in production.
     keys.retain(|(key, _)| !is_carried(key));
     pairs::set(&mut keys, MEMORY.0, MEMORY.1);
     for (key, value) in production.iter().filter(|(key, _)| is_carried(key)) {
@@ -218,6 +224,7 @@ fn node_properties(
 
     let node_id = NODE_ID.to_string();
     let super_user = format!("User:{USER}");
+    // The node authenticates to itself with `username` and `password`, and `user_NAME` is the login that it accepts.
     let login =
         format!("{LOGIN_MODULE} required username=\"{USER}\" password=\"{password}\" user_{USER}=\"{password}\";");
     for (key, value) in [
@@ -234,6 +241,7 @@ fn node_properties(
         // Without an authorizer, the restored ACLs could not be listed.
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", super_user.as_str()),
+        // These two disable the metrics endpoint, and the file that reserves space for the case of a full disk.
         ("vltava.metrics.listener", ""),
         ("vltava.disk.reserve.bytes", "0"),
     ] {

@@ -1,4 +1,5 @@
-//! Where clients and containers find a node and its services: the line of JSON that replaces the start page.
+//! Where clients and containers find a node and its services, as the line of JSON that a node can print at its start
+//! instead of the text for people.
 
 use broker::Server;
 use config::Settings;
@@ -16,7 +17,7 @@ const MEMBERS: [(&str, &str); 6] = [
     ("metrics", "metrics_url"),
 ];
 
-/// The address of the listener for containers.
+/// The address of the listener for clients in containers, or `None` if the node has none.
 pub(super) fn for_containers(server: &Server, host: &str) -> Option<String> {
     let (_, bound) = server.addresses().iter().find(|(name, _)| name == CONTAINERS)?;
     Some(format!("{host}:{}", bound.port()))
@@ -30,6 +31,7 @@ pub(super) fn with_host(url: &str, host: &str) -> Option<String> {
 
 /// The addresses of the node and of its `services`, which are names with URLs. With `container_host`, the member
 /// `containers` has the same addresses as a container reaches them.
+/// `container_host` is the name under which a container reaches this machine.
 pub(super) fn json(
     server: &Server,
     settings: &Settings,
@@ -41,6 +43,7 @@ pub(super) fn json(
 
     // A client on this machine reaches a service on all interfaces as `localhost`.
     let local = |url: &str| Some(with_host(url, "localhost").unwrap_or_else(|| url.to_owned()));
+    // The advertised address is that of the first listener for clients. Without one, `bootstrap_servers` is null.
     let mut all = members(server.advertised_address(), &services, &local);
     if let Some(host) = container_host {
         let inner = members(for_containers(server, host), &services, &|url| with_host(url, host));

@@ -36,7 +36,8 @@ struct State {
     client: Option<Client>,
 }
 
-/// Gives a broker its registry, if it has one. The result must be called when the node's own registry listens.
+/// Gives a broker its registry client, if it has a registry. If that is the node's own, it returns a callback that must
+/// be called with the registry's URLs once it listens. In every other case it returns `None`.
 ///
 /// Keys that cannot be used give only a warning, because the broker's other topics work without a registry.
 pub(super) fn add_to_node(options: &mut ServerOptions, warnings: &mut Vec<Warning>) -> Option<OnRegistryStart> {

@@ -40,6 +40,7 @@ pub(super) fn run(
 }
 
 /// Runs the checks and builds the report. Warnings go to standard error at once, and into the JSON document.
+/// `file` is the configuration file, if there is one, and `warnings` are those about the configuration.
 async fn check(
     options: &ServerOptions,
     file: Option<&Path>,
@@ -47,10 +48,13 @@ async fn check(
     flags: Flags,
 ) -> Result<Report, Failure> {
     let settings = &options.settings;
+    // This reads the keys of the services that the node would run, such as the console, and starts none of them.
     let checked = services::check(settings, file);
     let mut printed_warnings: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    // These name the Java security options in the environment, as set for Apache Kafka, that have no effect here.
     printed_warnings.extend(java_warnings(settings.store().as_ref()));
     printed_warnings.extend(checked.warnings);
+    // These name the files in the log directories that another user owns and this one cannot read or write.
     printed_warnings.extend(ownership::problems(settings));
     for warning in printed_warnings.iter() {
         terminal::warn(warning);
@@ -58,8 +62,8 @@ async fn check(
     // Opening the object store only validates its configuration, so the client is dropped.
     settings.store().as_ref().map(bucket_client::Store::open).transpose()?;
 
-    // The preview is what a start would do. Ports and directories that another process holds go into `in_use`, so that
-    // the other checks still run.
+    // The preview is what a start would do. `preview_beside` can run beside a running node: it adds the ports and
+    // directories that another process holds to `in_use`, and continues with the other checks.
     let mut in_use = Vec::new();
     let preview = preview_beside(options, &mut in_use).await;
     let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
@@ -68,7 +72,8 @@ async fn check(
     }
     printed_warnings.extend(preview.warnings.iter().cloned());
 
-    // Attempts are the logins and requests that only a server can judge.
+    // Some settings, such as credentials, only a server can judge, so the check makes trial logins and requests. The
+    // last argument says that the node seems to be running, so that it can be contacted too.
     let attempts = if flags.is_offline {
         Attempts::default()
     } else {
@@ -77,10 +82,13 @@ async fn check(
     let mut findings = attempts.run().await;
 
     let mut failures = checked.failures;
-    // A running node has its services' ports too.
+    // A running node holds its services' ports too, so they are tried only if nothing is in use. A node without a
+    // configuration file starts without the registry, the console or the proxy if that default port is taken, so those
+    // ports count only with a file.
     if in_use.is_empty() {
         failures.extend(services::port_failures(&checked.services, file.is_some()));
     }
+    // A service may have a local directory, which it must be able to write or to create.
     for service in &checked.services {
         let problem = service.directory.as_deref().and_then(store_access::unwritable);
         failures.extend(problem.map(|problem| (service.http.service().name(), problem)));
@@ -99,7 +107,7 @@ async fn check(
         terminal::warn(warning);
     }
 
-    // Without a locked directory, the ports belong to some other process.
+    // A running node locks its directories. If none is locked, the ports in use belong to some other process.
     let is_running = in_use.iter().any(|error| matches!(error, StartError::Directory(DirectoryError::Locked(_))));
     let is_expected = flags.may_be_running && is_running;
     // The node could not start now, so there is no report. What was found goes to standard error with the failure.

@@ -52,24 +52,28 @@ impl HttpService for Console {
 
 /// Configures the console. It connects to the node when it gets its first request.
 pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
-    // `own` has only the keys that the operator has set. `pairs` also has the defaults that the node supplies.
+    // `own` has only the console's keys that the node's configuration sets, without their prefix. `pairs` also has the
+    // defaults that the node supplies.
     let own = setup.node.with_prefix("vltava.console.");
     let mut pairs = setup.properties;
     let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
     if is_unset("bootstrap.servers") {
-        // The listener's trust store verifies clients, so a trust store from the node's identity
-        // (`vltava.identity.dir`) comes first. A location that the operator has not set can only come from there.
+        // The console connects to this node, and `connection` gives it the listener's trust store. That one is meant to
+        // verify clients, so the trust store of the node's TLS identity (`vltava.identity.dir`) takes precedence. A
+        // location that is in `pairs` but not in `own` can only come from there.
         let has_identity = is_unset(TRUST_LOCATION) && pairs::value(&pairs, TRUST_LOCATION).is_some();
         let applies = |key: &str| is_unset(key) && !(has_identity && TRUST_KEYS.contains(&key));
         for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| applies(key)) {
             set(&mut pairs, key, value);
         }
     } else if is_unset("http.authentication") && needs_certificate(&setup.node, &pairs) {
-        // The console presents no certificate, so it admits no user and is not open.
+        // The configured servers require a client certificate, which the console lacks. With this key it shows no data,
+        // and does not count as open to everyone.
         set(&mut pairs, "http.authentication", "required");
     }
 
-    // The console is told which topics hold the state of services, in addition to those that the operator lists.
+    // The console leaves internal topics out of its lists. The topics with the state of this node's services count as
+    // such, in addition to those that the configuration names.
     let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
     let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
     set(&mut pairs, "internal.topics", &topics.join(","));
@@ -78,8 +82,10 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
     let requires_authentication = config.requires_authentication();
     let mut warnings = Vec::new();
+    // `started` has the node's services that have started before the console, such as the Schema Registry.
     for (name, listening) in &setup.started {
         let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
+        // A service that authenticates no caller cannot apply the permissions of the console's users.
         if requires_authentication && !listening.requires_authentication {
             warnings.push(format!(
                 "it does not use the {name} service, which would give every user all permissions. Connect \
@@ -91,7 +97,8 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     }
 
     let (mut config, key_warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
-    // On a node without a configuration file, the console uses a worker that runs on Connect's default port.
+    // On a node without a configuration file, the console looks for a Connect worker of this cluster on the default
+    // port. That has no effect unless the console listens on loopback and has no login.
     if setup.file.is_none() && is_unset("connect.url") {
         config.look_for_connect_at(DEFAULT_CONNECT_URL);
     }
@@ -140,6 +147,8 @@ fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs 
         set(&mut pairs, "sasl.enabled.mechanisms", &value(listener, "sasl.enabled.mechanisms").items().join(","));
     }
 
+    // A listener that requests client certificates authenticates too. Without SASL, no login is then possible, and the
+    // console shows no data.
     let wants_certificate = |listener: &config::Listener| {
         listener.security_protocol == SecurityProtocol::Ssl && value(listener, "ssl.client.auth").text() != Some("none")
     };

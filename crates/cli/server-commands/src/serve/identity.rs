@@ -31,11 +31,13 @@ pub(super) fn add_to_node(node: &mut Settings) -> Result<Properties, Failure> {
     Ok(added)
 }
 
-/// Adds the keys that a service inherits. A worker inherits none, because its connectors run beside the node's keys.
-/// A worker is the Kafka Connect service.
+/// Adds the keys that a service inherits to its configuration, `setup.properties`, and returns them. The Kafka Connect
+/// worker inherits none, because its connectors would run in the process that has the node's private keys.
 pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expansion, Failure> {
+    // `own` has the keys that the operator has set for this service in the node's file, without their prefix.
     let prefix = format!("vltava.{}.", service.name());
     let mut own = Properties::from_iter(setup.node.with_prefix(&prefix));
+    // `IDENTITY_KEY` is `vltava.identity.dir`. All services of a node share the node's identity.
     if own.contains_key(IDENTITY_KEY) {
         return Err(Failure::new(format!(
             "`{prefix}{IDENTITY_KEY}` is not supported: set `{IDENTITY_KEY}` for the node, and run a worker with an \
@@ -50,18 +52,21 @@ pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expa
     let listener = own.remove("listener").unwrap_or_default();
     own.entry("listeners".to_owned()).or_insert(listener);
     let address_of = |name: &str| address_of(&setup.node, &setup.addresses, name);
+    // `HostNode` gives the service the node's settings, its listeners' addresses, and the host name in its
+    // certificates.
     let node = HostNode { settings: &setup.node, address_of: &address_of };
     let expansion = identity.expand(service, &own, Some(node)).map_err(Failure::new)?;
 
-    // This service verifies the certificates of those that started before it, so their URLs need the host in them.
+    // This service verifies the certificates of the services that started before it, so their URLs must have the host
+    // name of those certificates. `host` is `None` if the node has no listener named `CLIENT` or `SERVICES`.
     if let Some(host) = node.host() {
         for (_, listening) in &mut setup.started {
             listening.urls = under_host(&listening.urls, &host);
         }
     }
     if expansion.has_login() {
-        // The service connects with a certificate of the identity. These defaults name the node's first listener
-        // instead, so they are removed.
+        // `has_login` means that the service connects to the brokers with a certificate of the identity. The defaults
+        // of these two keys in `setup.properties` name the node's first listener instead, so they are removed.
         let is_default = |key: &str| matches!(key, "bootstrap.servers" | "security.protocol") && !own.contains_key(key);
         setup.properties.retain(|(key, _)| !is_default(key));
     }
@@ -93,6 +98,7 @@ fn under_host(urls: &str, host: &str) -> String {
 pub(super) fn inherited_keys(mut keys: Properties, node: &Settings, file: Option<&Path>) -> Properties {
     if identity_of(node).is_some() {
         for service in services::check(node, file).services {
+            // The prefix is `vltava.SERVICE.`.
             let prefix = exposure::prefix_in_node(&service.http);
             keys.extend(service.expansion.shown().into_iter().map(|(key, value)| (format!("{prefix}{key}"), value)));
         }

@@ -108,6 +108,7 @@ impl Local {
     pub(super) fn service_keys(&self, settings: &Settings) -> Pairs {
         let mut keys = Pairs::new();
         for (name, port) in services::on_by_default(settings) {
+            // `port` is the service's default. `instead_of` shifts it as `--port` says, or returns 0 for a free one.
             let address = format!("{}:{}", self.bound_host(), self.ports().instead_of(port));
             keys.push((format!("vltava.{name}.listener"), address));
 
@@ -157,7 +158,8 @@ fn host_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// A failed start in the terms of the flags. `has_own_listeners` means `--set listeners`.
+/// Turns a failed start into a message whose remedy names the flags. `has_own_listeners` means `--set listeners`,
+/// which cannot be combined with `--port`.
 pub(super) fn explain(error: StartError, settings: &Settings, has_own_listeners: bool) -> Failure {
     let directory = settings.metadata_log_dir();
     // The directory is inspected only to learn whether a running node has locked it.
@@ -167,7 +169,7 @@ pub(super) fn explain(error: StartError, settings: &Settings, has_own_listeners:
             "a node is already running with the data in {directory}: use it, or stop it first. For a second node, run \
              `vltava serve --port 19092` in another folder, or `vltava serve --temporary`"
         );
-        // That node has the ports too, and other ones would not help.
+        // A listener's error is omitted: the running node probably has the ports too, and free ones would not help.
         let cause = (!matches!(error, StartError::Listener(_))).then(|| error.to_string());
         return Failure::all(cause.into_iter().chain([running]));
     }

@@ -1,4 +1,6 @@
-//! The logins and requests of a node that `vltava serve --check` tries.
+//! The logins and requests of a node that `vltava serve --check` tries. An *attempt* is one of them, as a future that
+//! has not started, with its name in the report. A *service* is an HTTP server inside the node, such as Kafka Connect
+//! or the Schema Registry.
 
 use broker::Preview;
 use config::Settings;
@@ -11,8 +13,9 @@ use crate::service::attempts::{Attempts, SOFTWARE_NAME, Verdict};
 use crate::service::store_access::Writes;
 use crate::service::{Configured, exposure};
 
-/// Collects the attempts for the node, its services and its object stores. `is_running` says that another process has
-/// the node's ports or directories, usually the node itself.
+/// Collects the attempts for the node, its services and its object stores. `preview` has the security settings and the
+/// client configurations that a start would use. `is_running` says that another process has the node's ports or
+/// directories, usually the node itself.
 pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Configured], is_running: bool) -> Attempts {
     let mut attempts = Attempts::default();
     add_listeners(&mut attempts, preview);
@@ -28,13 +31,15 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
         // while it runs.
         if services::has_own_servers(settings, http) {
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
-            // If the node's settings do not show that the service is open by accident, those brokers' settings may.
+            // A service is open by accident if it admits anyone on the network although the brokers restrict their
+            // clients. `in_node` returns that problem if the node's own settings show it. Otherwise `add_exposure` adds
+            // a query for the settings of the chosen brokers. The prefix of the service's keys is for its message.
             if exposure::in_node(http, settings).is_none() {
                 attempts.add_exposure(http, exposure::prefix_in_node(http));
             }
         } else if is_running && expansion.has_login() {
-            // The service connects with a certificate of the node's identity (`vltava.identity.dir`), which also gives
-            // it the address.
+            // `expansion` is what the service inherits from the node's TLS identity (`vltava.identity.dir`). Here that
+            // includes a client certificate and the address to connect to.
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
         } else if is_running && is_secured {
             // The service has only a placeholder address during a check, so this uses the node's first listener for
@@ -54,6 +59,7 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
 /// another cluster.
 fn add_stores(attempts: &mut Attempts, settings: &Settings, preview: &Preview, services: &[Configured]) {
     let own = settings.store();
+    // If the node's store cannot be opened, `add_store_that` reports that below.
     let writes = match own.as_ref().and_then(|config| bucket_client::Store::open(config).ok()) {
         Some(store) => Writes::IfOwner { store, cluster_id: preview.cluster_id.clone() },
         None => Writes::Always,
@@ -67,7 +73,7 @@ fn add_stores(attempts: &mut Attempts, settings: &Settings, preview: &Preview, s
     }
 }
 
-/// What the listeners need to verify their clients.
+/// Adds attempts at what the listeners need to verify their clients: an identity provider's keys, and Kerberos.
 fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
     for security in preview.security.iter() {
         if let Some(keys) = security.bearer().and_then(|bearer| bearer.keys()) {
@@ -86,7 +92,7 @@ fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
     }
 }
 
-/// Without TLS or SASL, there is no login that a controller could reject.
+/// Adds the node's login at the other controllers. Without TLS or SASL, there is no login that one could reject.
 fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Preview) {
     let client =
         preview.to_controllers.clone().filter(|controller| controller.security_protocol != SecurityProtocol::Plaintext);
@@ -105,8 +111,8 @@ fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Previ
     attempts.add(subject, async move { Verdict::of_login(log_in(&dialer, &servers).await) });
 }
 
-/// The node knows no broker but itself. If it is down, this still gets its token or its ticket, which comes first.
-/// So the attempt logs in at the node's own inter-broker listener.
+/// Adds a login at the node's own inter-broker listener, because the node knows no broker but itself. If the node is
+/// down, the login still gets its token or its ticket, which comes before the connection.
 fn add_brokers(attempts: &mut Attempts, settings: &Settings, preview: &Preview, is_running: bool) {
     let Some(client) = preview.to_brokers.clone().filter(|_| settings.is_broker()) else { return };
     let name = &settings.listeners().inter_broker_name;

@@ -119,12 +119,14 @@ impl Serve {
             Some(file) => config_file::load(Some(file), &self.set)?,
             None => self.settings_without_file()?,
         };
+        // Without `--from-env`, the `KAFKA_*` variables have no effect, so a warning names them.
         warnings.extend(environment::ignored(&settings));
 
         let file = self.file.as_deref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
         let mut options = ServerOptions::new(settings);
         // Remedies in messages quote this argument, so its path must work from any directory.
         options.config_argument = file.map(|file| file.display().to_string()).unwrap_or_default();
+        // A node without a file formats its empty directories for a new cluster of its own.
         options.formats_itself = !self.has_file();
         // The node starts without metrics if their port is in use, unless the operator has chosen that port.
         options.metrics_port_is_default |= !self.is_requested("vltava.metrics.listener");
@@ -170,7 +172,8 @@ impl Serve {
         }
 
         let line = addresses::json(server, settings, services, container_host);
-        // A closed pipe shows a parent that ended before the node could note its process id.
+        // A closed pipe means that the parent has ended, perhaps before `run` noted its process id, which
+        // `parent::stop_without` would miss. `parent::stop` stops the node as SIGTERM does.
         if writeln!(std::io::stdout(), "{line}").is_err() && self.local.temporary {
             parent::stop();
         }
@@ -184,11 +187,14 @@ impl Serve {
         self.temporary_data = temporary.as_ref().map(TemporaryDirectory::data);
 
         let (mut options, mut warnings) = self.options()?;
-        // The identity is the certificates in `vltava.identity.dir`. `--check` prints the keys that are inherited from
-        // it.
+        // The certificates in `vltava.identity.dir` imply further keys, which this adds to the settings and returns.
+        // `--check` prints these inherited keys.
         let inherited = identity::add_to_node(&mut options.settings)?;
         let settings = options.settings.clone();
+        // A service, such as the Schema Registry or the console, runs inside the node as its client. This rejects the
+        // keys of services that this build lacks.
         services::check_features(&settings)?;
+        // The broker gets a client of the Schema Registry. The callback runs once the node's own registry listens.
         #[cfg(feature = "registry")]
         let on_registry_start = broker_registry::add_to_node(&mut options, &mut warnings);
         #[cfg(not(feature = "registry"))]
@@ -197,6 +203,7 @@ impl Serve {
         // `held_down` warns of the limits that were lowered to fit the memory budget.
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
+        // A single node cannot create topics with a `default.replication.factor` above 1, so that gets a warning.
         let broker_count = 1;
         warnings.extend(
             roles::replication_warning(&settings, broker_count).filter(|_| !self.has_file() && is_alone(&settings)),
@@ -206,6 +213,7 @@ impl Serve {
             let inherited = identity::inherited_keys(inherited, &settings, self.file.as_deref());
             let flags = check::Flags { is_offline: self.offline, may_be_running: self.running };
             let report = check::run(&options, self.file.as_deref(), &warnings, flags);
+            // A check that fails has no report, so the inherited keys are printed directly.
             let mut report = report.inspect_err(|_| crate::service::identity::note(&inherited))?;
             crate::service::identity::describe(&inherited, &mut report);
             return Ok(report.print(self.json)?);
@@ -217,12 +225,16 @@ impl Serve {
         for warning in doubts {
             terminal::warn(&warning.to_string());
         }
+        // These are about the JVM options in `KAFKA_OPTS` and similar variables that have no effect here.
         for warning in java_warnings(settings.store().as_ref()).iter() {
             terminal::warn(warning);
         }
 
         let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
+        // Without a filter, the level is `info`, or `warn` for a node without a file that logs to a terminal.
         let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
+        // An idle worker thread busy-polls for at most `busy_poll`. The workers are divided among tokio runtimes, with
+        // one runtime for every `workers_per_runtime` of them.
         let busy_poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
         let workers_per_runtime = settings.get_long("vltava.runtime.min.workers").unsigned_abs() as usize;
         let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), workers_per_runtime, busy_poll)?;
@@ -263,14 +275,17 @@ impl Serve {
             let Some(server) = server else { return Ok(()) };
 
             if self.from_env {
+                // Testcontainers waits for this line of Apache Kafka's log.
                 terminal::tell(environment::STARTED_LINE);
             }
+            // This reports expiring certificates of the node's services and clients.
             crate::service::certificates::watch_in_node(&server);
             let is_requested = |key: &str| self.is_requested(key);
             let services =
                 services::Services::start(&server, &settings, self.file.as_deref(), is_requested, on_registry_start);
             self.announce(&server, &settings, &warnings, &services.addresses);
-            // Only credentials from the configuration can be renewed by reading it again.
+            // The task rereads the configuration at intervals, and gives changed credentials to the object store's
+            // client. That cannot renew credentials that come from the environment.
             if let Some(store) =
                 server.store().filter(|_| settings.store().is_some_and(|config| !config.uses_environment))
             {
@@ -288,7 +303,7 @@ impl Serve {
 
         runtimes.shutdown_timeout(Duration::from_secs(2));
         result.map(|()| ExitCode::SUCCESS).map_err(|failure| {
-            // The failure names only the first file that the node could not use.
+            // The failure names only the first unusable file, so list those that another user owns.
             let problems = ownership::problems(&settings);
             if problems.is_empty() {
                 failure

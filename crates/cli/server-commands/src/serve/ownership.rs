@@ -29,7 +29,8 @@ pub(super) fn problems(settings: &Settings) -> Vec<String> {
 /// The message for one log directory, or `None` if the node can use all files in it. `is_foreign` takes a path and its
 /// owner, and is true if the node cannot use it. `user` and `group` are the node's ids, for the `chown` command.
 fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Path, u32) -> bool) -> Option<String> {
-    // `chown -R` does not follow a link that it is given.
+    // The message must name the real directory, because `chown -R` does not follow a symbolic link that it is given.
+    // A directory that cannot be resolved, such as a missing one, gives no message.
     let directory = directory.canonicalize().ok()?;
 
     let mut named = Vec::new();
@@ -38,6 +39,7 @@ fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Pat
     let mut pending = vec![directory.clone()];
     while let Some(path) = pending.pop() {
         let Ok(metadata) = path.symlink_metadata() else { continue };
+        // `is_foreign` tests the access to a link's target, but the owner here is the link's. So links are skipped.
         if !metadata.is_symlink() && is_foreign(&path, metadata.uid()) {
             count += 1;
             is_only_root &= metadata.uid() == 0;

@@ -44,7 +44,8 @@ pub(super) type OnRegistryStart = Arc<dyn Fn(String) + Send + Sync>;
 /// Reads a service's keys.
 type Configure = fn(Setup) -> Result<Configured, Failure>;
 
-/// The services of this build. `vltava.NAME.listener` turns one on. The console follows those whose URLs it needs.
+/// The services of this build. `vltava.NAME.listener` turns one on. They start in this order, so the
+/// console comes after those whose URLs it needs.
 const SERVICES: &[(&str, Configure)] = &[
     #[cfg(feature = "connect")]
     ("connect", crate::worker::serve::in_node),
@@ -137,7 +138,8 @@ pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
     checked
 }
 
-/// The services that could not bind their ports now, each with the cause. Without a file, a default port may be taken.
+/// The services that could not bind their ports now, each with the cause. A node without a configuration file runs
+/// without a service whose default port is taken, so those ports are not checked for it.
 pub(super) fn port_failures(services: &[Configured], has_file: bool) -> Vec<(&'static str, String)> {
     let mut failures = Vec::new();
     // The sockets stay open, so that two services with one port are found.
@@ -162,6 +164,7 @@ pub(super) fn port_failures(services: &[Configured], has_file: bool) -> Vec<(&'s
 /// Whether the operator has chosen the brokers of a service. They may belong to another cluster.
 pub(super) fn has_own_servers(settings: &Settings, http: &HttpSettings) -> bool {
     let keys = settings.with_prefix(&exposure::prefix_in_node(http));
+    // `client.` is the prefix of the REST proxy's connection, as `kafkastore.` is the registry's.
     keys.iter().any(|(key, _)| is_servers_key(key) || key == "client.bootstrap.servers")
 }
 
@@ -184,7 +187,9 @@ pub(super) struct Services {
 impl Services {
     /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
     ///
-    /// `is_requested` says whether the operator has set a listener's key.
+    /// `file` is the node's configuration file, if it has one. `is_requested` says whether the operator has set a
+    /// listener's key, as opposed to a default. `on_registry_start` gives the broker the URLs of the node's Schema
+    /// Registry, in which it looks up schema ids for topics with schema validation.
     pub(super) fn start(
         server: &Server,
         settings: &Settings,
@@ -207,7 +212,7 @@ impl Services {
             let (attempt, address) = launch.attempt();
             services.stops.push(attempt.stop);
             services.ends.push(attempt.ended);
-            // Later services need this one's URLs, so the start waits for them, but not for long.
+            // Later services need this one's URLs, so the start waits for them. `STOP_TIMEOUT` also limits this wait.
             match address.recv_timeout(STOP_TIMEOUT) {
                 Ok(listening) => {
                     launch.note_start(&listening);
@@ -216,8 +221,8 @@ impl Services {
                 }
                 // The service has failed. It is tried again only if the operator has asked for it.
                 Err(mpsc::RecvTimeoutError::Disconnected) if is_requested => services.keep_trying(launch, server),
-                // The service is slow. The node continues, and the broker still learns the registry's URLs when they
-                // arrive.
+                // The service is slow. Later services start without its URLs, but `on_registry_start` still gets those
+                // of the registry when they arrive.
                 Err(mpsc::RecvTimeoutError::Timeout) => {
                     tokio::task::spawn_blocking(move || address.recv().map(|listening| launch.note_start(&listening)));
                 }
@@ -225,7 +230,8 @@ impl Services {
             }
         }
 
-        // A build with the profile `quick` names the parts in use that it has not optimized.
+        // The Cargo profile `quick` leaves these parts unoptimized. Such a build prints a note that names those in use,
+        // and any other build prints nothing.
         let mut unoptimized: Vec<&str> = started.iter().map(|(name, _)| *name).collect();
         unoptimized.extend(settings.store().map(|_| "object storage"));
         if settings.listeners().all.iter().any(|listener| listener.security_protocol.has_tls()) {
@@ -384,7 +390,8 @@ fn run_on_own_threads(
     match exposure::in_node(&http, &node) {
         Some(problem) if has_never_started(&http, &node) => return Err(Failure::new(problem)),
         Some(problem) => exposure::raise(raiser, &http, &problem),
-        // The service may use another cluster, so only that cluster's settings can show the problem.
+        // The service may use another cluster, so `until_found` queries that cluster until it shows the problem. An
+        // accidental listener is open to the network without authentication, although no key asks for that.
         None if has_own_servers(&node, &http) && http.accidental_listener().is_some() => {
             let raiser = raiser.clone();
             runtime.spawn(async move {
@@ -400,9 +407,9 @@ fn run_on_own_threads(
     result
 }
 
-/// Whether an open service must fail instead of only raising a condition. A configuration that started an open service
-/// once must still start. Only a proxy that uses its own node beside an authenticating listener has always been
-/// rejected.
+/// Whether an open service must fail instead of only raising a condition. A configuration with which an earlier release
+/// started must still start, so this is true only for the one that no release accepts: a proxy that uses its own node,
+/// where that node has a listener that authenticates its clients.
 fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
     let uses_own_node = http.service() == Service::Proxy && node.explicit("vltava.proxy.bootstrap.servers").is_none();
     uses_own_node && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()

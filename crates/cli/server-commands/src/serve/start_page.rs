@@ -51,9 +51,11 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
     }
     page.extend(services.iter().map(|(name, url)| row(name, url)));
     page.push(row("data", &roles::directories(settings).join(", ")));
+    // The row `store` has the object store, if the node has one.
     page.extend(settings.store().map(|store| row("store", &store.url)));
     page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
     page.push(row("roles", &roles::names(settings).join(",")));
+    // A combined broker and controller that names no other controller has no row `quorum`.
     page.extend(roles::quorum(settings).map(|quorum| row("quorum", &quorum)));
     page.push(row("memory", &memory(settings)));
     if settings.is_broker() {
@@ -64,6 +66,7 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
     if let Some(host) = container_host {
         page.push("From a container:".to_owned());
         page.extend(addresses::for_containers(server, host).map(|address| row("brokers", &address)));
+        // Only a service that listens on all interfaces is reachable from a container, so `with_host` omits the others.
         page.extend(services.iter().filter_map(|(name, url)| Some(row(name, &addresses::with_host(url, host)?))));
         page.push(String::new());
     }
@@ -77,11 +80,13 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
             line,
         ]);
     }
+    // `vltava dev cluster` waits for `READY_LINE`. `tell` ignores write errors, so a closed output does not stop the
+    // node.
     page.push(format!("{READY_LINE}\n"));
     terminal::tell(&page.join("\n"));
 }
 
-/// The budget of the node.
+/// The memory budget of the node.
 pub(super) fn memory(settings: &Settings) -> String {
     format!("up to {} MiB (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
 }

@@ -79,13 +79,14 @@ fn remove_abandoned(parent: &Path) {
         let is_candidate = entry.file_name().to_string_lossy().starts_with(PREFIX)
             && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
         let path = entry.path();
+        // A starting node creates `data` only after it has taken its lock. Without `data`, a free lock proves nothing.
         let has_files = || [OWNER, DATA].iter().all(|name| disk.exists(&path.join(name)));
-        // A running node holds its lock, so getting it proves that the node has ended.
+        // A running node holds its lock, and `lock` then returns `None`. Getting it proves that the node has ended.
         if is_candidate
             && has_files()
             && let Ok(Some(_lock)) = disk.lock(&path.join(OWNER))
         {
-            // The next node tries again.
+            // If the deletion fails, the next temporary node tries again.
             let _ = disk.remove_dir_all(&path);
         }
     }

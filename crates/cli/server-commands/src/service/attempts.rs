@@ -1,5 +1,5 @@
-//! What `--check` tries out, because only a server can judge it. An unreachable server is a warning: it may be started
-//! later. A rejection is an error.
+//! The logins and object store accesses that `--check` tries out when it validates a configuration, because only a
+//! server can judge them. An unreachable server is a warning: it may be started later. A rejection is an error.
 
 use std::fmt::Display;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use vltava_client::{ConnectError, ConnectFailure};
 use super::exposure;
 use super::store_access::{self, Writes};
 
-/// For each attempt. They all run at once.
+/// The timeout of each attempt. They all run at once.
 const TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) const SOFTWARE_NAME: &str = "vltava-check";
 
@@ -23,7 +23,7 @@ pub(crate) enum Verdict {
     Passed,
     Unreachable(String),
     Rejected(String),
-    /// The rest of the attempt would not be safe.
+    /// The attempt has not written to an object store, because that belongs to another cluster.
     Skipped(String),
 }
 
@@ -36,7 +36,9 @@ impl Verdict {
     /// rejection.
     pub(crate) fn of_login<T>(result: Result<T, ConnectError>) -> Verdict {
         let Err(error) = result else { return Verdict::Passed };
-        // A server that closes the connection at once may also be overloaded.
+        // `is_final` marks the failures that a retry cannot resolve. It includes a peer that does not speak the Kafka
+        // protocol, but that is only a warning here. So is a server that closes the connection at once, which may be
+        // overloaded.
         Verdict::failure(&error, !error.reason.is_final() || matches!(error.reason, ConnectFailure::NotKafka(_)))
     }
 }
@@ -55,7 +57,7 @@ impl Attempts {
         }
     }
 
-    /// Makes the connections that a service needs. `servers` take the place of its `bootstrap.servers`.
+    /// Adds a login for each connection that a service needs. `servers` take the place of its `bootstrap.servers`.
     pub(crate) fn add_login(&mut self, http: &HttpSettings, servers: Vec<String>) {
         for mut check in http.login_checks() {
             // A connection to other brokers than the service's own keeps its servers.
@@ -71,6 +73,8 @@ impl Attempts {
     /// Asks the cluster whether a service that admits anyone on the network may do so: it may not if the brokers
     /// restrict their clients. `prefix` is the start of the service's keys, for the remedy.
     pub(crate) fn add_exposure(&mut self, http: &HttpSettings, prefix: String) {
+        // A listener is accidental if it is reachable from the network without authentication, and no key declares it
+        // open.
         let Some(listener) = http.accidental_listener() else { return };
         let subject = format!("whether {} may be open", listener.url());
         let http = http.clone();
@@ -131,7 +135,7 @@ impl Attempts {
     }
 }
 
-/// What a check has found that does not stop a start.
+/// The results of the checks whose failure would not keep the process from starting.
 #[derive(Default)]
 pub(crate) struct Findings {
     results: Vec<(String, &'static str)>,

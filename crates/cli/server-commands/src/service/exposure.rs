@@ -54,6 +54,7 @@ pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str
 /// `None` if the service has no accidental listener.
 fn problem(http: &HttpSettings, restriction: &str, prefix: &str) -> Option<String> {
     let url = http.accidental_listener()?.url();
+    // The keys of the service's own connection to the cluster start with this, such as `kafkastore.` for the registry.
     let client = http.service().client_prefix();
     // The proxy's servers have no prefix of their own.
     let servers = if http.service() == Service::Proxy { "" } else { client };
@@ -74,12 +75,15 @@ pub(crate) fn in_node(http: &HttpSettings, node: &Settings) -> Option<String> {
     problem(http, &restriction(&|key| node.explicit(key))?, &prefix_in_node(http))
 }
 
-/// The problem that the settings of the cluster's brokers show. A closed service does not connect for this.
+/// The problem that the settings of the cluster's brokers show. `prefix` is the start of the service's keys, for the
+/// message. Returns `Ok(None)` if the cluster has no restriction, or, without connecting, if the service has no
+/// accidental listener.
 pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Option<String>, AdminError> {
     if http.accidental_listener().is_none() {
         return Ok(None);
     }
 
+    // The admin client uses the service's own connection settings and credentials.
     let admin = Admin::new(AdminConfig::new(http.cluster().clone()));
     let admin = admin.map_err(|error| AdminError::Invalid(error.to_string()))?.within(REQUEST_TIMEOUT);
     // The first broker that responds decides. If none does, the last error is returned.
@@ -125,12 +129,13 @@ pub(crate) async fn watch(http: HttpSettings) {
     let no_prefix = "";
     let problem = until_found(&http, no_prefix).await;
 
-    // This process has no node, so it keeps its own conditions and sends them to a broker. The condition lasts as long
-    // as `raiser` lives.
+    // This process has no node, so it keeps its own conditions and sends them to a broker, under the URL at which other
+    // machines reach it. The condition lasts as long as `raiser` lives.
     let conditions = Conditions::new(&listener.advertised(None).url(), Clock::system(), Random::system());
     let raiser = conditions.raiser();
     raise(&raiser, &http, &problem);
     if let Ok(admin) = Admin::new(AdminConfig::new(http.cluster().clone())) {
+        // The ACLs of the owner, the service's group, decide who may report and see the condition.
         health::conditions::keep_reported(admin, conditions, Owner::Group(http.group().to_owned())).await;
     }
 }

@@ -20,6 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, Failure> {
     let given = Properties::from_iter(pairs.iter().cloned());
     let Some(identity) = Identity::of(&given) else { return Ok(Expansion::default()) };
+    // The service runs in a process of its own, and not inside a node.
     let no_host_node = None;
     let expansion = identity.expand(service, &given, no_host_node).map_err(Failure::new)?;
     for (key, value) in expansion.keys.iter() {
@@ -28,8 +29,9 @@ pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, F
     Ok(expansion)
 }
 
-/// Waits until the cluster has confirmed that the service is no super user.
-/// A service lends its permissions to its callers, so it must not start as one.
+/// Waits until the cluster has confirmed that none of the service's certificates is that of a super user.
+/// A service, such as the REST proxy, makes requests for its callers with its own permissions, so it must not start as
+/// a super user. One that connects with no certificate of the identity passes at once.
 pub(super) async fn require_no_super_user(expansion: &Expansion) -> Result<(), Failure> {
     let mut last_error = None;
     loop {
@@ -73,7 +75,7 @@ pub(crate) fn describe(inherited: &Properties, report: &mut Report) {
     }
 }
 
-/// Prints them if there is no report, as beside a running node.
+/// Prints the inherited keys directly, for a `--check` that has failed and so has no report.
 pub(crate) fn note(inherited: &Properties) {
     for (key, value) in inherited.iter() {
         terminal::note(&format!("inherit      {key}={value}"));

@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// The filter in force. A process without a file shares its terminal with the user's next commands, so it logs only
-/// warnings there.
+/// The filter in force. A process without a configuration file shares its terminal with the user's next commands, so by
+/// default it logs only warnings there.
 pub(crate) fn choose(given: Option<&str>, has_file: bool) -> &str {
     let Some(filter) = given else { return if !has_file && std::io::stderr().is_terminal() { "warn" } else { "info" } };
     if is_only_a_name(filter) {

@@ -178,7 +178,7 @@ pub(crate) fn read_properties(
     }
 
     pairs.retain(|(key, _)| !config::is_about_providers(key));
-    // The service's Kafka client gets its login from the JAAS file if its keys have none.
+    // The service's Kafka client gets its login from the JAAS file if the keys with its prefix have none.
     let inherits_unprefixed_keys = false;
     login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), inherits_unprefixed_keys)?;
     // Sizes and durations with units become plain numbers.
@@ -187,15 +187,19 @@ pub(crate) fn read_properties(
     Ok((pairs, expansion))
 }
 
-/// `--check` for a service's own process, whose keys are valid. It has printed its `warnings`.
+/// Runs `--check` for a service's own process, after its keys have been validated. The caller has printed
+/// `warnings`, so they go only into the report's JSON. An error among the findings makes the report's exit code 1.
 pub(crate) fn check(
     http: &HttpSettings,
     expansion: &Expansion,
     store: Option<StoreConfig>,
     warnings: Vec<String>,
 ) -> Result<Report, Failure> {
+    // The attempts are the checks that contact other systems: the login at the cluster, whether the service is open
+    // although the brokers restrict their clients, whether its identity is a super user, and access to the store.
     let mut attempts = Attempts::default();
     attempts.add_login(http, http.cluster().bootstrap_servers.clone());
+    // A remedy names the service's keys, which have the prefix `vltava.NAME.` only in a node.
     let no_key_prefix = String::new();
     attempts.add_exposure(http, no_key_prefix);
     identity::add_attempt(&mut attempts, expansion);
@@ -205,7 +209,7 @@ pub(crate) fn check(
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let findings = runtime.block_on(attempts.run());
-    // A host name that is still being looked up must not keep the program.
+    // Dropping the runtime would wait for any DNS lookup that is still running on a blocking thread.
     runtime.shutdown_background();
 
     for warning in findings.warnings.iter() {
@@ -214,6 +218,7 @@ pub(crate) fn check(
     let mut report = Report::new();
     report.line(findings.summary());
     findings.add_to(&mut report, warnings);
+    // This lists the keys that the service inherits from its identity. `shown` hides the secret among them.
     identity::describe(&expansion.shown(), &mut report);
     Ok(report)
 }
@@ -264,7 +269,8 @@ impl OwnProcess<'_> {
 /// Starts a service in its own process, prints its start page, and runs it until it fails or a signal arrives.
 async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
-    // The two steps that wait for the cluster can take any time, so a signal ends them.
+    // The two steps that wait for the cluster can take any time, so a signal ends them. A service lends its permissions
+    // to its callers, so the first one waits until the cluster confirms that it is no super user.
     tokio::select! {
         biased;
         checked = identity::require_no_super_user(expansion) => checked?,

@@ -31,14 +31,15 @@ pub(crate) enum Writes {
 /// directory's permissions replaces the write.
 pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
     let directory = store.location().strip_prefix("file://").map(PathBuf::from);
-    // The prefix is that of the check's own probes, so the list is short.
+    // Only the permission matters. `SOFTWARE_NAME` is the prefix of the check's own test objects, so the list is short.
     let readable = match store.list(SOFTWARE_NAME).await {
-        // A start creates the directory of a `file://` store.
+        // A missing directory of a `file://` store is no error, because the process creates it when it starts.
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     };
-    // `Ok(Some(id))` if the node's own store belongs to another cluster. That can be another store than the one being
-    // tried.
+    // This is `Ok(Some(id))` if the node's own store, which holds its tiered topics and backups, belongs to another
+    // cluster. It can be another store than the one being tried. `owning_cluster` returns `None` for a store without an
+    // owner.
     let other_owner = match &writes {
         Writes::Never => return verdict(readable),
         Writes::IfOwner { store, cluster_id } if readable.is_ok() => {
@@ -50,7 +51,7 @@ pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
         return Verdict::Skipped(format!("the node's store belongs to cluster {owner}, so the node would not write"));
     }
 
-    // This comes before the errors of the reads, which it explains.
+    // A problem with the directory is reported before the errors of the reads, because it can be their cause.
     if let Some(problem) = directory.as_deref().and_then(unwritable_store) {
         return Verdict::Rejected(problem);
     }

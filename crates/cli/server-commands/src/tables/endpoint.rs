@@ -1,4 +1,4 @@
-//! A client of the routes `/tables`.
+//! A client of the routes `/tables` of the table writer, the service that writes topics to Iceberg tables.
 
 use std::time::Duration;
 
@@ -50,7 +50,8 @@ pub(crate) async fn describe(settings: &Settings, topic: &str) -> Result<Option<
 type Response = Result<Value, (StatusCode, Failure)>;
 
 impl Endpoint {
-    /// `path` is that below `/tables`, and starts with a topic.
+    /// Sends one request, and returns the body of a successful response. `path` is below `/tables`, and starts with a
+    /// topic.
     pub(super) fn call(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
         let settings = self.source.settings()?;
         let base = self.named_url(&settings)?;
@@ -65,8 +66,8 @@ impl Endpoint {
         }
     }
 
-    /// Sends one request to the service at `base`, or at the default URL. It fails if no JSON response arrives, and an
-    /// error status is the inner `Err`.
+    /// Sends one request to the service at `base`, or at the default URL. `path` is below `/tables`, and starts with a
+    /// topic unless it is empty. It fails if no JSON response arrives, and an error status is the inner `Err`.
     async fn request(
         &self,
         settings: &Settings,
@@ -87,12 +88,14 @@ impl Endpoint {
             .ok()
             .filter(is_valid);
         let mut url = url.ok_or_else(|| Failure::usage("--url must be an http or https URL without a user"))?;
+        // This fails only for a URL without a path, such as `mailto:`. `pop_if_empty` drops a final slash.
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().push("tables").extend(path);
         }
         url.set_query(query);
 
-        // The flags' login applies, or else the Kafka login if the settings list this URL for it.
+        // The credentials and the CA come from the flags. What those lack is taken from the Kafka client's settings,
+        // but only if the settings list this URL under `TABLES_URL_KEY`.
         let Access { tls, credential } = self.login.access(settings, TABLES_URL_KEY, &[url.as_str()])?;
         let client = http_client::Builder::new(tls).timeout(Duration::from_millis(self.timeout_ms.into())).build()?;
         let request = http::authorize(client.request(method, url), credential.as_ref());
@@ -103,6 +106,7 @@ impl Endpoint {
             let remedy = for_certificate.as_deref().unwrap_or(otherwise);
             Failure::new(format!("cannot reach the table writer at {base}: {error}; {remedy}"))
         };
+        // `explained` prints this text if the request takes long.
         let sent = terminal::waiting::explained("the table writer has not responded", request.send());
         let mut response = sent.await.map_err(|error| unreachable(error.into()))?;
         let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unreachable)?;

@@ -94,6 +94,7 @@ impl Tables {
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {
+                // The path is relative to `/tables`, and the last argument is the query string.
                 let tables = request.endpoint.call(Method::GET, &[], None)?;
                 show_list(&tables, &mut report);
                 let unknown = warn_of_unknowns(items(&tables));
@@ -113,7 +114,7 @@ impl Tables {
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
         let response = named.request.endpoint.call(method, &path, query)?;
         show(&response, &mut report);
-        // The sentences are already in the response, whose fields all go into the JSON document.
+        // The returned sentences are not needed, because the JSON document gets all fields of the response.
         warn_of_unknowns(std::iter::once(&response));
         for (key, value) in response.as_object().into_iter().flatten() {
             report.set(key, value.clone());
@@ -134,9 +135,9 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// Prints what the service could not read of these tables, and returns the sentences.
+/// Warns of what the service could not read of these tables, and returns the warnings' sentences.
 fn warn_of_unknowns<'v>(tables: impl Iterator<Item = &'v Value>) -> Vec<String> {
-    // `Unknowns` collects what a command could not read.
+    // `Unknowns` drops repeated sentences, and limits their number.
     let unknowns = vltava_client::Unknowns::default();
     for sentence in tables.flat_map(|table| items(&table["unknown"])).filter_map(Value::as_str) {
         unknowns.note(sentence);
@@ -162,7 +163,9 @@ fn show_list(tables: &Value, report: &mut Report) {
     );
 }
 
-/// Describes one table: its state, its columns, and how query engines connect to it.
+/// Describes one Iceberg table from the table service's JSON: its state, its columns, and the connection settings for
+/// three query engines. `cause` explains the state. The mode is `append` for a row per record, or `upsert` for a row
+/// per key. The lag is how far the table is behind its topic.
 fn show_table(table: &Value, report: &mut Report) {
     let cause = table["cause"].as_str().map(|cause| format!(": {cause}")).unwrap_or_default();
     let files = cell(&table["files"]);
@@ -182,7 +185,8 @@ fn show_table(table: &Value, report: &mut Report) {
         report.line(format_args!("{label:<11}{text}"));
     }
 
-    // `last_read` is the result of the last snapshot of the source, against which the table corrects its rows.
+    // If a connector captures a database table into the topic, it can read that whole source table again to repair this
+    // one. `last_read` is the result of the last such read, and is absent if there was none.
     if let Some(rows) = table["last_read"]["rows"].as_u64() {
         let count = |name: &str| table["last_read"][name].as_u64().map_or("-".to_owned(), |count| count.to_string());
         report.line(format_args!(
@@ -194,6 +198,7 @@ fn show_table(table: &Value, report: &mut Report) {
     if let Some(count) = table["error_rows"].as_i64().filter(|count| *count > 0) {
         report.line(format_args!("Errors     {count} of the stored rows; `_kafka.error` has the reasons"));
     }
+    // These are configuration keys of the topic, such as `vltava.table.mode`, whose values differ from the table's.
     for key in items(&table["ignored_keys"]) {
         report.line(format_args!("Ignored    {}, which applies only when the table is created", cell(key)));
     }

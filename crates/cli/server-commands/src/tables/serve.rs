@@ -36,10 +36,15 @@ pub(super) struct Serve {
 }
 
 impl Serve {
+    /// Runs the service until a stop signal or a failure. With `--check`, it only prints the results of the checks.
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        // No environment variable overrides the file.
         let no_variables = Vec::new();
-        // `expansion` is what the service inherits from the certificates in `vltava.identity.dir`.
+        // `pairs` has all keys. `expansion` has those among them that the service inherits from the certificates in
+        // `vltava.identity.dir`. `--check` shows them, and a start uses them to verify that the service is no super
+        // user.
         let (pairs, expansion) = read_properties(Service::Tables, self.file.as_deref(), no_variables, &self.set)?;
+        // Inside a node, the node's keys `vltava.store.*` are the defaults for the object store. Here there is no node.
         let no_node_store = Vec::new();
         let (config, warnings) = TablesConfig::from_properties(pairs, no_node_store).map_err(Failure::new)?;
         let process = OwnProcess {
@@ -49,6 +54,7 @@ impl Serve {
             only_checks: self.check,
             expansion,
         };
+        // `in_own_process` makes the service return freed memory at once when its buffers are nearly full.
         process.run::<Tables>(config.in_own_process(), &warnings)
     }
 }
@@ -90,6 +96,7 @@ impl HttpService for Tables {
 
 /// Configures the table service inside a node, with the node's Schema Registry and object store as its defaults.
 pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    // Of several pairs with one key the last counts, so the service's own `schema.registry.url` overrides the node's.
     let pairs = setup.registry_url().into_iter().chain(setup.properties).collect();
     let (config, warnings) =
         TablesConfig::from_properties(pairs, setup.node.with_prefix("vltava.store.")).map_err(Failure::new)?;

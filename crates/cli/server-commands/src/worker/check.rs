@@ -35,6 +35,8 @@ pub(super) struct Check {
 
 impl Check {
     pub(super) fn run(self, as_json: bool) -> Result<ExitCode, Failure> {
+        // Without `--worker`, the worker has its defaults. The empty list means that no `KEY=VALUE` pair overrides them
+        // or the file.
         let worker = serve::load(Mode::Distributed, self.worker, &[])?;
 
         let mut report = Report::new();
@@ -46,10 +48,14 @@ impl Check {
                     files.push(file.display().to_string());
                     configurations.push(properties);
                 }
+                // The command goes on with the other files, and then ends with a failure.
                 Err(failure) => report.refuse("file", file.display(), failure),
             }
         }
 
+        // There is one assessment for each configuration, in the same order. It lists the keys that only Java supports,
+        // the invalid ones, and warnings. `plugins` are the connectors of this build. The workers of `block_on_workers`
+        // are Tokio's threads, not Connect's.
         let assessments =
             block_on_workers(async { Ok(assess_connectors(&worker, super::plugins(), &configurations).await?) })?;
 

@@ -14,7 +14,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Reads a list with commas. It has at least one cluster.
+    /// Parses a comma-separated list. The result has at least one cluster.
     pub(super) fn parse_all(list: &str) -> Result<Vec<Cluster>, Failure> {
         let mut clusters: Vec<Cluster> = Vec::new();
         for item in list.split(',') {
@@ -46,7 +46,6 @@ impl Cluster {
     }
 }
 
-/// The names, with commas.
 pub(super) fn names<'a>(clusters: impl IntoIterator<Item = &'a Cluster>) -> String {
     clusters.into_iter().map(|cluster| cluster.name.as_str()).collect::<Vec<_>>().join(", ")
 }

@@ -34,17 +34,23 @@ impl ConnectorFile {
 
 /// The connector in a file as `{"name": …, "config": {…}}`.
 pub(super) fn read(file: &Path) -> Result<Value, Failure> {
+    // `secret_bytes` reads standard input for `-`.
     parse(file, &input::secret_bytes(file)?)
 }
 
 /// Parses the bytes as JSON if the file's extension or their first character says so, and otherwise as properties.
+/// The result has the form `{"name": …, "config": {…}}`, with a null name if the file has none.
 fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
     let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
         || config::text::decode(bytes).is_ok_and(|text| input::without_comments(&text).trim_start().starts_with('{'));
     let document = if is_json {
         input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
     } else {
+        // `configuration` keeps the last value of a duplicate key, and drops the stray lines of a value that lacks its
+        // continuing backslashes. It warns of both.
         let (pairs, mut warnings) = config::Properties::parse(&file.display().to_string(), bytes)?.configuration();
+        // A properties file has no trailing comments, so what looks like one is part of the value. That gets a warning
+        // too.
         warnings.extend(config::comments_behind_values(&pairs));
         for warning in warnings.iter() {
             terminal::warn(&warning.to_string());

@@ -26,7 +26,7 @@ enum Copy {
 }
 
 impl Copy {
-    /// The result of its last read, if that is the signal's.
+    /// The counts of the last snapshot that the copy has applied, or `None` if that is not the signal's.
     async fn result(&self, rest: &Rest, signal: &Value) -> Result<Option<Value>, Failure> {
         let results: Vec<Value> = match self {
             Copy::Table(topic) => {
@@ -120,11 +120,13 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
     copies
 }
 
-/// Waits for the copies of these topics, and adds their results to the report.
+/// Waits until the copies of these topics have applied the snapshot, and adds their results to the report. `rest` is
+/// the client of Connect's REST API. Fails only if a sink has failed.
 pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, report: &mut Report) -> Result<(), Failure> {
     let mut unchecked = Vec::new();
     let copies = find(rest, topics, &mut unchecked).await;
     for sentence in unchecked.iter() {
+        // `visible` escapes control characters.
         terminal::warn(&terminal::visible(sentence));
     }
     if !copies.is_empty() {
@@ -151,6 +153,7 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
             unchecked.push(copy.line(&result));
         }
 
+        // A copy without a result by the deadline has null counts in the JSON form.
         let result = result.ok().flatten().unwrap_or_default();
         let (topic, sink) = match &copy {
             Copy::Table(topic) => (topic, None),

@@ -31,22 +31,29 @@ pub(super) struct Create {
 }
 
 impl Create {
+    /// Creates the connector through a worker's REST API. With `--replace`, an existing one gets the new configuration.
     pub(super) fn run(self) -> Result<Report, Failure> {
+        // `read` combines the file and the `--set` flags into `{"name": …, "config": {…}}`.
         let connector = self.connector.read()?;
         let name = connector["name"].as_str().map(str::trim).filter(|name| !name.is_empty());
         let name = name
             .ok_or_else(|| Failure::usage("the connector has no name; add the key `name`, or use --set name=NAME"))?;
+        // `run` gives the closure a REST client and an empty report, and returns that report.
         self.endpoint.run(async |rest, report| {
+            // The `""` of each request is its query string.
             let exists = self.replace
                 && rest.get(&["connectors"], "").await?.as_array().is_some_and(|names| names.contains(&name.into()));
             let info = match exists {
                 true => rest.call(Method::PUT, &["connectors", name, "config"], "", Some(&connector["config"])).await?,
                 false => rest.call(Method::POST, &["connectors"], "", Some(&connector)).await?,
             };
+            // The worker warns of each key that is unknown, has no effect, or will probably make a task fail. `cell`
+            // prints a JSON string without its quotes.
             for (key, message) in info["warnings"].as_object().into_iter().flatten() {
                 terminal::warn(&format!("{key}: {}", cell(message)));
             }
-            // A connector that `vltava apply` or the operator manages will get its old configuration back.
+            // This warns if `vltava apply` or the Kubernetes operator manages the connector, and would restore its old
+            // configuration.
             if exists {
                 ownership::warn(rest, &[name]).await;
             }

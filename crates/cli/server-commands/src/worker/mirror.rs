@@ -22,7 +22,7 @@ use crate::service::{READY_LINE, StopSignals, exposure, java_warnings};
 pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     let mut pairs = properties(file)?;
     let clusters = pairs.iter().rfind(|(key, _)| key == "clusters").map(|(_, list)| list.clone()).unwrap_or_default();
-    // Each cluster's client gets its login from the JAAS file if its keys have none.
+    // Each cluster's client gets its login from the JAAS file, unless its own keys or those without a prefix have one.
     let inherits_unprefixed_keys = true;
     for alias in clusters.split(',') {
         terminal::login_file::add_to_prefixed_client(
@@ -36,6 +36,8 @@ pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     if flows.is_empty() {
         return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
     }
+    // These warnings are about JVM options in `KAFKA_OPTS` and similar variables. `None` means that the process uses no
+    // object store.
     for warning in java_warnings(None).iter() {
         terminal::warn(warning);
     }
@@ -69,19 +71,22 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
     let mut signals = StopSignals::listen()?;
     let mut started = Vec::new();
     let mut lines = String::new();
-    // All flows share the certificates of the process.
+    // All flows share the certificates of the process, so one task reports their expiry. With `None`, it reports in
+    // the name of the first worker's group.
     if let Some((config, _)) = flows.first() {
         crate::service::certificates::watch_alone(config.http(), None);
     }
     for (config, flow) in flows {
-        // The task reports a REST listener that is open by accident.
+        // The task reports a REST listener that admits anyone, by accident, although the cluster restricts its clients.
         tokio::spawn(exposure::watch(config.http().clone()));
         let worker = Worker::start(config, super::plugins()).await;
         let worker = worker.map_err(|error| Failure::new(error).about(&flow.name))?;
         lines += &format!("  {}  {}\n", flow.name, worker.url());
         started.push((worker, flow));
     }
+    // This prints a note only in a build with the Cargo profile `quick`, which leaves MirrorMaker unoptimized.
     terminal::quick_build::note_unoptimized(&["MirrorMaker"]);
+    // The start page has each flow's REST URL, and ends with the line "Stop with Ctrl-C.".
     terminal::tell(&format!("Vltava MirrorMaker {}\n{lines}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
 
     let stop = watch::Sender::new(false);
@@ -89,6 +94,7 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
     for (worker, flow) in started {
         running.spawn(run_flow(worker, flow, stop.subscribe()));
     }
+    // Before `stop` is set, `run_flow` ends only with a failure.
     let outcome = tokio::select! {
         Some(ended) = running.join_next() => Err(Failure::new(match ended {
             Ok(failure) => failure.unwrap_or_default(),

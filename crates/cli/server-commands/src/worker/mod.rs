@@ -60,12 +60,15 @@ impl Connect {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let report = match self.verb {
+            // These two print their own output, and choose the exit code.
             Verb::Serve(verb) => return verb.run(self.json),
             Verb::Check(verb) => return verb.run(self.json),
             Verb::Try(verb) => verb.run(),
             Verb::Create(verb) => verb.run(),
             Verb::List(verb) => verb.run(),
             Verb::Status(verb) => verb.run(),
+            // The arguments are the last segment of the REST path for a PUT, or `None` for a DELETE, and the word for
+            // the success message.
             Verb::Pause(names) => names.change(Some("pause"), "Paused"),
             Verb::Resume(names) => names.change(Some("resume"), "Resumed"),
             Verb::Stop(names) => names.change(Some("stop"), "Stopped"),

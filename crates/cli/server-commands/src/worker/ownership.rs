@@ -14,15 +14,19 @@ use super::rest::Rest;
 
 const DEFAULT_SERVERS: &str = "localhost:9092";
 
-/// Warns for each of these connectors that has an owner. It prints nothing if no cluster is configured, or if the
-/// workers use another one.
+/// Warns for each of these connectors that has an owner. `rest` is the client of the Connect workers' REST API.
+/// It prints nothing if no Kafka cluster is configured, or if the workers use another one, whose claims would be about
+/// other connectors.
 pub(super) async fn warn(rest: &Rest, names: &[&str]) {
     let Some(admin) = configured_cluster(&rest.settings).filter(|_| !names.is_empty()) else { return };
+    // `Owners::visible` returns no owners if `_vltava_owners` is unavailable or the user may not read it.
     let owners = Owners::visible(&admin).await;
+    // `warning` names the owner. It is `None` only for a claim that reserves the name of a removed user.
     let claims = names.iter().filter_map(|name| owners.claim_on(CONNECTOR, name)?.warning(CONNECTOR, name));
     let warnings: Vec<String> = claims.collect();
     if !warnings.is_empty() && is_used_by_workers(&admin, rest).await {
         for warning in warnings.iter() {
+            // The text comes from the cluster, so its control characters are escaped.
             terminal::warn(&terminal::visible(warning));
         }
     }
@@ -41,6 +45,7 @@ async fn is_used_by_workers(admin: &Admin, rest: &Rest) -> bool {
     let include_fenced = false;
     let Ok(described) = admin.describe_cluster(include_fenced).await else { return false };
     for cluster in &rest.clusters {
+        // The request has no path, no query and no body.
         let root = rest.call_at(&cluster.url, Method::GET, &[], "", None).await;
         if root.is_ok_and(|root| root["kafka_cluster_id"] == described.cluster_id) {
             return true;

@@ -104,7 +104,8 @@ pub(super) struct Rest {
     http: reqwest::Client,
     /// At least one.
     pub(super) clusters: Vec<Cluster>,
-    /// They also lead to the brokers and the table service.
+    /// The settings from the profile and `--command-config`, with which subcommands also reach the brokers and the
+    /// table service.
     pub(super) settings: Settings,
     credential: Option<HttpCredential>,
     timeout: Duration,
@@ -148,8 +149,8 @@ impl Rest {
         }
     }
 
-    /// Returns the body of a successful response, which is null if it is empty.
-    /// A request that meets a starting worker or a rebalance is repeated until the timeout.
+    /// Sends a request to the worker at `base`, and returns the body of a successful response, or null if it is empty.
+    /// A request that meets a starting worker (status 503) or a rebalance (409) is repeated until the timeout.
     pub(super) async fn call_at(
         &self,
         base: &Url,
@@ -158,12 +159,13 @@ impl Rest {
         query: &str,
         body: Option<&Value>,
     ) -> Result<Value, Failure> {
-        // A URL's path would lose these, and the request would go to another resource.
+        // URL normalization would drop these segments, and the request would go to another resource.
         if let Some(name) = path.iter().find(|segment| matches!(**segment, "" | "." | "..")) {
             return Err(Failure::usage(format!("`{name}` is not a valid name")));
         }
 
         let mut url = base.clone();
+        // An HTTP URL always has path segments. `pop_if_empty` drops the empty one after a trailing slash of `base`.
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
@@ -173,12 +175,14 @@ impl Rest {
         let mut is_waiting = false;
         loop {
             let sent = self.send(base, &method, &url, body, deadline);
+            // `explained` prints this text if the response takes long.
             let (status, response) = terminal::waiting::explained("the Connect worker has not responded", sent).await?;
             let message = response["message"].as_str().unwrap_or_default();
             // Status 409 also means that a connector exists already, and its name may contain "rebalance".
             let is_transient = status == StatusCode::SERVICE_UNAVAILABLE
                 || (status == StatusCode::CONFLICT && message.contains("rebalance") && !message.contains("exists"));
-            // A retry needs time for the delay and for the request itself. Only the first wait is announced.
+            // A retry needs time for the delay and for the request itself. Only the first wait is announced, with
+            // the control characters of the message escaped.
             if status.is_success() {
                 return Ok(response);
             } else if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {

@@ -60,22 +60,27 @@ impl Serve {
         let mut config = load(mode, self.file.clone(), &self.set)?;
         let connectors = self.connectors.iter().map(|file| Ok((file.as_path(), connector_file::read(file)?)));
         let connectors = connectors.collect::<Result<Vec<_>, Failure>>()?;
+        // These warnings are about Java's options in the environment. Other services share these two functions, and
+        // `None` tells both that a worker has no object store.
         let warnings = service::java_warnings(None);
         for warning in warnings.iter() {
             terminal::warn(warning);
         }
         if self.check {
+            // The expansion has the settings that the worker inherits from `vltava.identity.dir`.
             return Ok(service::check(config.http(), config.expansion(), None, warnings)?.print(as_json)?);
         }
 
         // Connectors must not read the connector files of the command line, which may contain secrets.
         config.denied_paths.extend(self.connectors.iter().cloned());
+        // Without `--log` and without a file, a worker on a terminal logs only warnings.
         config.loggers = Loggers::start(service::log_filter::choose(self.log.as_deref(), self.file.is_some()))?;
         let no_busy_polling = Duration::ZERO;
         let runtime = runtime::serving_threads("connect", MAX_THREADS, no_busy_polling)?;
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;
-            // These tasks report a REST listener that is open by accident, and certificates that expire.
+            // These background tasks report a REST listener that is open by accident, and certificates that expire, to
+            // the cluster's health. `None` attributes the certificates to the worker's group.
             tokio::spawn(exposure::watch(config.http().clone()));
             service::certificates::watch_alone(config.http(), None);
             let worker = tokio::select! {
@@ -96,6 +101,7 @@ impl Serve {
                 () = signals.any() => Err(Failure::new("the worker was stopped before it had committed its offsets")),
             }
         });
+        // This does not wait for blocking tasks that still run, as dropping the runtime would.
         runtime.shutdown_background();
         outcome.map(|()| ExitCode::SUCCESS)
     }
@@ -126,6 +132,7 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
 }
 
 pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
+    // `all_plain` converts values with a unit, such as `10s`, to plain numbers.
     let (config, warnings) = WorkerConfig::from_properties(mode, config::units::all_plain(pairs))?;
     for warning in warnings.iter() {
         terminal::warn(warning);
@@ -158,6 +165,7 @@ fn announce(worker: &Worker, standalone: bool, as_json: bool) {
 async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> Failure {
     for (file, connector) in connectors {
         if let Err(error) = worker.create_connector(connector).await {
+            // The error's last part names a REST route with the same list of errors, and is left out.
             return Failure::new(without_validation_route(&error.to_string())).about(file.display());
         }
     }

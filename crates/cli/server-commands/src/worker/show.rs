@@ -35,6 +35,7 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(self) -> Result<Report, Failure> {
+        // `rest` is a client of the REST API of each selected Connect cluster.
         self.endpoint.run(async |rest, report| {
             // With one cluster, the output has no column for it.
             let is_single = rest.clusters.len() == 1;
@@ -45,9 +46,11 @@ impl List {
             let mut stalled = Vec::new();
 
             for cluster in &rest.clusters {
+                // With this query, the response maps each connector's name to its `status` and to its `info`, which has
+                // the configuration.
                 let query = "expand=status&expand=info";
                 let connectors = match rest.call_at(&cluster.url, Method::GET, &["connectors"], query, None).await {
-                    // One of several clusters that fails is reported, and the others are still listed.
+                    // `refuse` records the failure and makes the exit code 1. The other clusters are still listed.
                     Err(failure) if !is_single => {
                         report.refuse("cluster", &cluster.name, failure);
                         continue;
@@ -72,6 +75,7 @@ impl List {
             for name in stalled {
                 report.line(format_args!("tasks of {name} make no progress; `vltava connect status` shows the cause"));
             }
+            // `set` fills the document that `--json` prints instead of the text.
             report.set("connectors", statuses);
             Ok(())
         })
@@ -113,6 +117,7 @@ pub(super) struct Status {
 impl Status {
     pub(super) fn run(self) -> Result<Report, Failure> {
         self.endpoint.run(async |rest, report| {
+            // The arguments are the segments of the path, and the query string.
             let status = rest.get(&["connectors", &self.name, "status"], "").await?;
             let tasks = items(&status["tasks"]).iter().map(|task| (format!("task {}", task["id"]), task));
             let parts: Vec<_> = [("connector".to_owned(), &status["connector"])].into_iter().chain(tasks).collect();
@@ -123,6 +128,7 @@ impl Status {
                 let next = part["next_restart_ms"].as_i64().map_or_else(|| "-".to_owned(), time::format);
                 table.row([name.clone(), cell(&part["state"]), cell(&part["worker_id"]), restarts, next]);
             }
+            // The second argument is the text for an empty table. This one always has the connector's row.
             report.table(&table, "");
 
             for (name, part) in &parts {

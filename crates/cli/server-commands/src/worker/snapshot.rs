@@ -93,9 +93,9 @@ impl Snapshot {
     }
 }
 
-/// Waits for the snapshot that the signal with this id has started, and prints its progress. Returns the number of
-/// rows, and the topics in which they replace others. It follows the stored offset, because the status is ahead of what
-/// Kafka has.
+/// Waits for the snapshot that the signal with this id has started, and prints its progress. Returns the number of rows
+/// read, and the topics in which these replace all earlier rows, as with `--replace`. The connector's stored source
+/// offset shows the end, because its status is ahead of what Kafka has.
 async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<String>), Failure> {
     let mut shown = String::new();
     loop {
@@ -104,6 +104,7 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         for offset in
             offsets["offsets"].as_array().into_iter().flatten().filter_map(|entry| entry["offset"].as_object())
         {
+            // The outcome is `None` until the offset shows the end of all tables of this signal.
             if let Some(outcome) = connectors::snapshot_outcome(offset, signal) {
                 let rows = outcome.map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")))?;
                 return Ok((rows, connectors::replaced_topics(offset, signal)));
@@ -111,15 +112,18 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         }
 
         let status = rest.get(&["connectors", name, "status"], "").await?;
-        // A connector without a task shows only its own state.
+        // A change capture connector has one task. Without it, only the connector's state is available.
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);
         // A failed task with a scheduled restart can still continue.
         if task["state"] == "FAILED" && task["next_restart_ms"].is_null() {
             return Err(Failure::new(format!("the snapshot cannot continue: {}", cell(&task["trace"]))));
         }
 
+        // The task reports the table that it is reading in this detail. `cell` turns a JSON value into text, and null
+        // into a dash.
         let progress = &task["details"]["incremental_snapshot"];
         let [table, state, rows] = ["table", "state", "table_rows_read"].map(|field| cell(&progress[field]));
+        // Without an estimate from a running task, no table is being read.
         let line = match progress["table_rows_estimated"].as_i64().filter(|_| task["state"] == "RUNNING") {
             None if matches!(status["connector"]["state"].as_str(), Some("PAUSED" | "STOPPED")) => {
                 let state = cell(&status["connector"]["state"]);

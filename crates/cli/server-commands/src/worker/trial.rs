@@ -38,14 +38,21 @@ pub(super) struct Try {
 }
 
 impl Try {
+    /// Runs the connector in this process, and reports each sample record after each stage.
     pub(super) fn run(self) -> Result<Report, Failure> {
         let properties = properties(&self.connector.read()?)?;
         let servers = self.bootstrap_server.map(|servers| format!("bootstrap.servers={servers}"));
+        // No worker starts. This only builds a worker's configuration from the file, if there is one, with `servers` as
+        // an override.
         let worker = super::serve::load(Mode::Distributed, self.worker, servers.as_slice())?;
         let wait = Duration::from_millis(self.timeout_ms.into());
         // The future does nothing until it is awaited, after the configuration's warnings are printed.
         let trying = try_connector(&worker, super::plugins(), &properties, self.records.into(), wait);
+        // `block_on_workers` runs this on a tokio runtime with a worker thread. Each sample is the list of one record's
+        // steps.
         let samples = block_on_workers(async {
+            // Only the warnings are used. `try_connector` validates the configuration itself, and fails if it is
+            // invalid.
             let assessments = assess_connectors(&worker, super::plugins(), std::slice::from_ref(&properties)).await?;
             for (key, message) in assessments.iter().flat_map(|assessment| &assessment.warnings) {
                 terminal::warn(&format!("`{key}`: {message}"));
@@ -64,7 +71,7 @@ impl Try {
     }
 }
 
-/// The keys of a connector from a file, with its name.
+/// The keys of a connector from a file, with its name, as text. A key whose value is null is omitted.
 pub(super) fn properties(connector: &Value) -> Result<BTreeMap<String, String>, Failure> {
     let name = ("name".to_owned(), connector["name"].clone());
     // The connector's own name comes last, so that it overrides a `name` in the configuration.
@@ -108,6 +115,7 @@ fn is_encoded(steps: &[TrialStep], stage: &str) -> bool {
 
 /// A record on one line. Bytes are shown without quotes.
 fn line(record: &Value, is_bytes: bool) -> String {
+    // `cell` prints a string without quotes, and null as `-`.
     let part = |value: &Value| if is_bytes && value.is_string() { cell(value) } else { value.to_string() };
     let headers = Some(&record["headers"]).filter(|headers| **headers != json!([]));
     let headers = headers.map(|headers| format!(" headers={headers}")).unwrap_or_default();

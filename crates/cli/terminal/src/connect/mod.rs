@@ -91,6 +91,7 @@ impl Connect {
     /// The client's settings from all sources, with `more` on top.
     pub fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::of(self, more)?;
+        // A SASL client without a login gets the one from the section `KafkaClient` of the JAAS file.
         login_file::add_to_client(&mut settings.pairs)?;
         // If the command is denied something, the advice at its end connects with these settings to find the principal.
         crate::denials::set_connection(&settings.pairs);
@@ -113,10 +114,12 @@ impl Settings {
         self.start_admin(AdminConfig::new(client).api_timeout(timeout))
     }
 
-    /// Creates the admin client, and applies `--timeout-ms` to its calls.
+    /// Creates the admin client, and applies `--timeout-ms` to its calls. Must be called within a runtime.
     fn start_admin(&self, config: AdminConfig) -> Result<Admin, Failure> {
         let admin = Admin::new(config)?;
-        // The user has set a timeout, so the command keeps retrying, and should say why it waits.
+        // `is_patient` means that the user has set a timeout, either `timeout_ms` or a client property such as
+        // `default.api.timeout.ms`. The command then retries a closed port for that long, and should say why it waits.
+        // Otherwise it gives up after half a second, and its error has the cause.
         if self.is_patient {
             warn_while_unreachable(&admin);
         }

@@ -81,6 +81,7 @@ impl Environment {
                 "brokers" | "bootstrap.server" => environment.pairs.push((SERVERS.to_owned(), value)),
                 "bootstrap.controller" => environment.pairs.push((CONTROLLERS.to_owned(), value)),
                 key if is_registry_key(key) => environment.pairs.push((key.to_owned(), value)),
+                // `plain` converts a value with a unit, such as `7d`, to the number that the key takes.
                 key if is_known_key(key) => environment.pairs.push((key.to_owned(), config::units::plain(key, &value))),
                 key => warn_of_misspelling(&variable, key),
             }
@@ -118,6 +119,7 @@ pub fn user_name(pairs: &Pairs) -> Option<String> {
 
 /// Applies a further source. It also replaces the keys of earlier sources that exclude its own.
 pub fn overlay(pairs: &mut Pairs, source: Pairs) {
+    // This translates librdkafka's keys to the Java client's, so that both spellings replace each other.
     let source = with_java_names(source);
     // A password alone is for the same user, whose name would go away with `sasl.jaas.config`.
     if value(&source, "sasl.password").is_some()
@@ -166,13 +168,16 @@ fn with_ports(servers: &str) -> String {
 }
 
 impl Settings {
-    /// The settings for these flags, with `more` on top. Kafka's tools use neither profiles nor variables.
+    /// The settings for these flags. `more` has the command's own keys, which override every other source.
+    /// The commands that imitate Kafka's tools (`is_kafka_tool`) use neither profiles nor variables.
     pub fn of(flags: &Connect, more: &[(String, String)]) -> Result<Settings, Failure> {
         let environment = if flags.is_kafka_tool { Environment::default() } else { Environment::of_process()? };
         let file = flags.command_config.as_ref().or(environment.command_config.as_ref());
         let addresses = [(SERVERS, &flags.bootstrap_server), (CONTROLLERS, &flags.bootstrap_controller)];
         let addresses = addresses.into_iter().filter_map(|(key, flag)| Some((key.to_owned(), flag.clone()?)));
-        // In rising precedence: the variables (index 0), the file (1), and the flags and `more` (from 2).
+        // In rising precedence: the variables (index 0), the file (1), and `-X`, the address flags and `more` (from 2).
+        // `resolved` replaces the variables of config providers in the file. `with_java_names` translates librdkafka's
+        // keys to the Java client's.
         let sources = [
             environment.pairs.clone(),
             file.map(|file| resolved(properties(file)?)).transpose()?.unwrap_or_default(),
@@ -185,7 +190,9 @@ impl Settings {
         let names_cluster = sources.iter().flatten().any(|(key, _)| key == SERVERS || key == CONTROLLERS);
         let is_named = flags.profile.is_some() || environment.profile.is_some();
         let profile = match flags.profile.clone().or(environment.profile) {
+            // The current profile's credentials must not go to another cluster, which an address or a file may name.
             None if flags.is_kafka_tool || names_cluster || file.is_some() => None,
+            // `find` fails only if no directory for profiles is known, and then there is no current profile.
             None => Store::find().map_or(Ok(None), |store| store.current())?,
             named => named,
         };
@@ -194,7 +201,8 @@ impl Settings {
         let mut pairs = with_java_names(saved.unwrap_or_default());
         // `origins` are the URLs of the HTTP services that may get the Kafka login.
         let origins = Origins::of(&pairs, &sources[0], &sources[1], &sources[2..].concat());
-        // The profile's credentials must not go to another registry.
+        // The profile's credentials must not go to another registry. So its registry keys are dropped if a later
+        // source has a URL in `schema.registry.url` that the profile lacks.
         let is_saved = |url: &str| split(value(&pairs, URL_KEY).unwrap_or_default()).any(|own| own == url);
         if !sources.iter().filter_map(|source| value(source, URL_KEY)).flat_map(split).all(is_saved) {
             pairs.retain(|(key, _)| !is_registry_key(key));
@@ -218,6 +226,7 @@ impl Settings {
         // Before a destructive command, name the cluster if the user has not chosen the profile explicitly.
         if let Some(name) = profile.filter(|_| flags.is_destructive && !is_named) {
             let address = value(&settings.pairs, SERVERS).or(value(&settings.pairs, CONTROLLERS)).unwrap_or_default();
+            // `visible` escapes control characters.
             screen::note(&screen::visible(&format!("using the current profile {name}: {address}")));
         }
         Ok(settings)

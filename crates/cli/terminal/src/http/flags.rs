@@ -67,7 +67,7 @@ pub fn with_connect_aliases(flag: Arg) -> Arg {
 }
 
 impl HttpLogin {
-    /// Whether the flags have a password.
+    /// Whether `--http-user` is given, which requires a password too.
     pub fn has_user(&self) -> bool {
         self.http_user.is_some()
     }
@@ -77,8 +77,9 @@ impl HttpLogin {
         self.has_user() || self.http_ca_file.is_some() || self.http_cert_file.is_some()
     }
 
-    /// The login and the CA for a client of `urls`. What the flags do not give is inherited from the Kafka settings, if
-    /// they list these URLs under `key`.
+    /// The login and the CA for a client of `urls`. What the flags do not give is inherited from the Kafka settings,
+    /// but only if these list the origins of all `urls` under `key`, such as `connect.url`. So the Kafka login is never
+    /// sent to a server that only the command line names.
     pub fn access(&self, settings: &Settings, key: &str, urls: &[&str]) -> Result<Access, Failure> {
         let is_https = urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https:"));
         if !is_https && (self.http_ca_file.is_some() || self.http_cert_file.is_some()) {
@@ -99,6 +100,7 @@ impl HttpLogin {
                 credential = inherited.credential()?;
             }
         }
+        // `peer_tls` builds the rustls configuration from the keys. The system's CAs apply if they name no trust store.
         let tls = is_https.then(|| http_server::peer_tls(&keys, http_client::system_roots)).transpose()?;
         Ok(Access { tls, credential })
     }
@@ -106,6 +108,7 @@ impl HttpLogin {
     /// The user and the password of the flags. `None` without `--http-user`.
     fn credential(&self) -> Result<Option<HttpCredential>, Failure> {
         let Some(user) = &self.http_user else { return Ok(None) };
+        // clap requires one of the two password flags with `--http-user`, so the variable is named if the file is not.
         let password = match (&self.http_password_file, self.http_password_env.as_deref().unwrap_or_default()) {
             (Some(file), _) => password::in_file(file)?,
             (None, name) => std::env::var_os(name).and_then(|value| value.into_string().ok()).ok_or_else(|| {

@@ -11,7 +11,7 @@ use crate::connect::settings::Settings;
 use crate::exit::Failure;
 use crate::pairs::{self, Pairs};
 
-/// The Kafka settings, for a service that may get them.
+/// The Kafka client settings, for an HTTP service to which their credentials may be sent.
 pub struct Inherited<'a>(&'a Pairs);
 
 impl<'a> Inherited<'a> {
@@ -50,8 +50,9 @@ impl<'a> Inherited<'a> {
 
 /// Replaces librdkafka's `ssl.*` keys with Java's, which are the only ones that the HTTP clients read.
 pub fn with_java_stores(keys: impl IntoIterator<Item = (String, String)>) -> Result<BTreeMap<String, String>, Failure> {
+    // `with_java_names` renames librdkafka's keys, except for the two below, whose files must be read.
     let mut keys: BTreeMap<String, String> = with_java_names(keys).into_iter().collect();
-    // A key store under Java's names takes precedence over librdkafka's files.
+    // A key store under Java's names takes precedence. The keys for librdkafka's files are then only removed.
     let has_store = keys.contains_key("ssl.keystore.location") || keys.contains_key("ssl.keystore.key");
     // librdkafka's keys name files, and Java's take the PEM text itself.
     for (name, java) in

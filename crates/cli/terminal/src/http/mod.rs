@@ -43,6 +43,7 @@ impl Source {
     /// The settings, as any other command would have them.
     pub fn settings(&self) -> Result<Settings, Failure> {
         let Source { profile, command_config } = self;
+        // The empty list is the properties that would override all other sources.
         Connect { profile: profile.clone(), command_config: command_config.clone(), ..Connect::default() }.settings(&[])
     }
 }
@@ -52,7 +53,7 @@ pub fn variable_name(key: &str) -> String {
     format!("VLTAVA_{}", key.to_ascii_uppercase().replace('.', "_"))
 }
 
-/// Its value, unless that is empty.
+/// The value of the variable that overrides this key, unless it is empty.
 pub fn url_in_variable(key: &str) -> Option<String> {
     std::env::var_os(variable_name(key))?.into_string().ok().filter(|url| !url.is_empty())
 }
@@ -77,12 +78,13 @@ pub fn urls_with_login(settings: &Settings, key: &str) -> Option<String> {
     (!urls.is_empty()).then(|| urls.join(","))
 }
 
-/// The first URL whose process responds, or else the first that accepts a connection, or else the first of all. A
-/// single URL is not probed.
+/// Chooses one of a service's instances: the first whose process responds, or else the first that accepts a connection,
+/// or else the first of all. A single URL is not probed. Returns `None` only for an empty list.
 fn choose(urls: &[Url]) -> Option<&Url> {
     if let [only] = urls {
         return Some(only);
     }
+    // An instance that accepts a connection but does not respond within `PROBE_TIMEOUT` is frozen, or only slow.
     let mut slow = None;
     for url in urls {
         match connect(url).map(responds) {

@@ -29,6 +29,7 @@ pub fn meaning(code: ErrorCode) -> Option<&'static str> {
         GroupIdNotFound => "the group does not exist",
         NonEmptyGroup => "the group has active members",
         GroupSubscribedToTopic => "the group is subscribed to this topic",
+        // The commands commit offsets without joining the group, which fails with these codes while it has members.
         UnknownMemberId | IllegalGeneration => "the group has active members, and only they can commit offsets",
         TopicAlreadyExists => "the topic already exists",
         LeaderNotAvailable => "the partition has no leader",
@@ -49,6 +50,7 @@ pub fn meaning(code: ErrorCode) -> Option<&'static str> {
         DelegationTokenOwnerMismatch => "the delegation token belongs to another principal",
         UnsupportedVersion => "the server version does not support this request",
         FeatureUpdateFailed => "the feature update failed",
+        // The import above makes a plain `None` mean `ErrorCode::None`.
         _ => return Option::None,
     })
 }

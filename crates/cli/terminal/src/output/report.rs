@@ -118,12 +118,12 @@ impl Report {
     /// Prints the report, and returns the exit code.
     /// The code is 1 if any failure was recorded.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
-        // Authorization errors are recorded, so that the command can end with advice on the missing ACLs.
+        // `notice` records only authorization errors, so that the command can end with advice on the missing ACLs.
         for failure in self.failures.iter() {
             crate::denials::notice(&failure.text());
         }
         if as_json {
-            // This warns of what the command could not read, and lists it in the document.
+            // This warns on standard error of the failed reads in `unknowns`, and lists them in the document.
             self.add_unknowns(as_json);
             let errors = self
                 .failures
@@ -131,9 +131,11 @@ impl Report {
                 .map(|failure| json!({ "kind": failure.kind, "name": failure.name, "code": failure.code, "message": failure.message }));
             self.document.insert("errors".to_owned(), errors.collect());
             let document = serde_json::to_string_pretty(&Value::Object(self.document)).map_err(io::Error::other)?;
+            // On a terminal, `screen::json` also escapes the control characters that JSON allows in strings.
             screen::print(&screen::json(format!("{document}\n")))?;
         } else {
             screen::print(&self.text)?;
+            // This warns only of the failed reads that neither the text nor a failure names.
             self.add_unknowns(as_json);
             // Consecutive offsets that failed for the same reason share one line.
             for alike in self.failures.chunk_by(Trouble::is_repeated_by) {

@@ -29,6 +29,7 @@ impl Table {
     /// Appends a row.
     pub fn row(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
         let cells = cells.into_iter().map(Into::<String>::into);
+        // `visible` escapes control characters, so that a cell stays on one line and cannot control the terminal.
         let cells: Vec<String> = cells.map(|cell| screen::visible(&cell)).collect();
         debug_assert_eq!(cells.len(), self.header.len());
         self.rows.push(cells);

@@ -17,7 +17,7 @@ fn parse_in(zone: TimeZone, text: &str, now_ms: i64) -> Option<i64> {
     let local = match text.trim() {
         "today" => today.to_datetime(Time::midnight()),
         "yesterday" => today.yesterday().ok()?.to_datetime(Time::midnight()),
-        // The parser would ignore an offset, and it needs two digits for the hour.
+        // The parser would ignore a UTC offset, so the guard rejects one. It also needs two digits for the hour.
         clock if clock.bytes().all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)) => {
             let (hour, rest) = clock.split_once(':').filter(|(hour, _)| !hour.is_empty())?;
             today.to_datetime(format!("{hour:0>2}:{rest}").parse().ok()?)

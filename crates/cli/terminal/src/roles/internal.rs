@@ -1,7 +1,7 @@
 //! Keeps a role's wildcard or prefix away from the state of the cluster and its services, which can contain secrets.
 //!
-//! A whole name is meant, so it is granted. `*` gets deny ACLs for the internal names. A prefix that overlaps one is
-//! rejected, because another prefix avoids it without a deny ACL that would outlive the grant.
+//! An exact name is chosen on purpose, so it is granted. `*` gets deny ACLs for the internal names. A prefix that
+//! overlaps one is rejected, because another prefix avoids it without a deny ACL that would outlive the grant.
 //!
 //! A role is a named set of ACLs for a job, such as `consumer`. A denial is a deny ACL.
 
@@ -49,9 +49,8 @@ pub(super) fn denials(role: Role, allow: &Acl) -> Result<Vec<Acl>, Failure> {
     let denials: Vec<Acl> = INTERNAL.into_iter().map(denial).filter(|denial| overlaps(denial, allow)).collect();
     let Some(example) = denials.first() else { return Ok(denials) };
 
-    // The table service is the exception for topics, in which it keeps no state. A deny ACL for `User:*` would apply to
-    // every principal.
-    // Deny ACLs would lock a service out of its own state.
+    // Deny ACLs would lock a service out of its own state. The table service is the exception for topics, in which it
+    // keeps no state. A deny ACL for `User:*` would apply to every principal.
     let is_application = matches!(role, Role::Producer | Role::Consumer | Role::Queue | Role::Streams);
     let may_deny = (is_application || (role, allow.kind) == (Role::Tables, Topic)) && *allow.principal != *"User:*";
     if is_wildcard(allow) && may_deny {
@@ -67,7 +66,8 @@ pub(super) fn denials(role: Role, allow: &Acl) -> Result<Vec<Acl>, Failure> {
 }
 
 /// Drops from a role's ACLs each new denial that would take away another of the principal's permissions, such as a
-/// worker's for its own topics. Returns warnings where the result differs from what the role describes.
+/// Connect worker's for its own topics. `existing` has the principal's ACLs in the cluster. Returns warnings where the
+/// result differs from what the role describes.
 pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
     let is_allow = |acl: &&Acl| acl.permission == Permission::Allow;
     // An existing ACL counts as the same denial whatever its host is.
@@ -99,7 +99,8 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
     }
     acls.retain(|acl| !dropped.contains(acl));
 
-    // An existing denial of an internal name can also defeat one of the role's new permissions.
+    // An existing denial of an internal name can also defeat one of the role's new permissions. Only those that an
+    // earlier wildcard grant can have left are reported, and a role grants, and so denies, single operations.
     let is_earlier_denial = |acl: &&Acl| acl.permission == Permission::Deny && acl.operation != Granted::All;
     for denial in existing.iter().filter(is_earlier_denial).filter(|denial| is_internal(denial)) {
         let is_repeated = acls.iter().any(|acl| Acl { host: denial.host.clone(), ..acl.clone() } == *denial);
@@ -127,6 +128,7 @@ fn is_wildcard(acl: &Acl) -> bool {
 
 /// Whether some resource matches both.
 fn overlaps(one: &Acl, other: &Acl) -> bool {
+    // `is_about` tests whether an ACL's pattern matches a name.
     one.kind == other.kind && (one.is_about(&other.name) || other.is_about(&one.name))
 }
 

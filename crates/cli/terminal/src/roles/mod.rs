@@ -111,7 +111,7 @@ const DENIED_TO_CONNECTORS: [(ResourceType, &str, Granted); 5] = [
 ];
 
 impl Role {
-    /// The table. Read, Write, Delete and Alter imply Describe.
+    /// The role's row of the table. Read, Write, Delete and Alter imply Describe.
     fn definition(self) -> Definition {
         // `OWNERS_TOPIC` records which run of `vltava apply`, or which operator, manages each object.
         let (grants, required, defaults): (&[Grant], &[&str], &[(&str, &str)]) = match self {
@@ -122,6 +122,8 @@ impl Role {
                     (Topic, TOPIC, &[Read, Write, DescribeConfigs]),
                     (Topic, "dlq.{topic}", &[Read]),
                     (Group, GROUP, &[Read, DescribeConfigs]),
+                    // A redrive sends the dead letters in `dlq.{topic}` back to the topic. It stores its progress as
+                    // the offsets of this group.
                     (Group, "vltava-redrive.{group}", &[Read]),
                 ],
                 &[TOPIC, GROUP],
@@ -130,6 +132,7 @@ impl Role {
             Role::Streams => (
                 &[
                     (Topic, TOPIC, &[Read, DescribeConfigs]),
+                    // These are the application's changelog and repartition topics, whose names start with its id.
                     // Delete purges the repartition topics.
                     (Topic, "{group}-*", &[Create, Read, Write, Delete, DescribeConfigs]),
                     (Group, GROUP, &[Read]),
@@ -155,11 +158,14 @@ impl Role {
                     REPORTS_CHANGES,
                     KEEPS_STATE,
                     (TransactionalId, "schema-registry-{topic}", &[Write]),
+                    // This is for a registry that sets `kafkastore.transactional.id` instead of using the default
+                    // above.
                     (TransactionalId, ID, &[Write]),
                 ],
                 &[],
                 &[(TOPIC, "_schemas")],
             ),
+            // The table service writes topics to Iceberg tables.
             Role::Tables => (
                 &[AUTHORIZES, (Group, GROUP, &[Read]), (Topic, TOPIC, &[Read, DescribeConfigs])],
                 &[],
@@ -184,7 +190,7 @@ impl Role {
             ),
             Role::Connectors => (
                 &[
-                    // Delete resets a sink's offsets.
+                    // The consumer group of a sink is `connect-NAME`. Delete resets its offsets.
                     (Group, "connect-*", &[Read, Delete]),
                     // An exactly-once source writes its offsets in its own transactions.
                     KEEPS_STATE,
@@ -273,8 +279,8 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
     for &role in roles {
         let definition = role.definition();
         for &(kind, template, operations) in definition.grants {
-            // The table's own patterns are meant, and so are the transactional ids that a worker gives its connectors.
-            // `is_given` means that the resource's name comes from the scope or its defaults.
+            // Only a name from the scope or its defaults (`is_given`) is kept away from internal resources. The table's
+            // fixed patterns include them on purpose, and so do the connectors' transactional ids (`is_own`).
             let is_given = PLACEHOLDERS.iter().any(|placeholder| template.contains(placeholder));
             let is_own = (role, kind) == (Role::Connectors, TransactionalId);
             let excludes_internal = is_given && !is_own && !scope.includes_internal;
@@ -287,8 +293,8 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
                 }
                 for &operation in operations {
                     let allow = acl(principal, kind, resource.clone(), Granted::One(operation), Permission::Allow);
-                    // A wildcard gets deny ACLs for the state of the cluster and its services. A prefix that overlaps
-                    // that state is an error.
+                    // An application's wildcard gets deny ACLs for the state of the cluster and its services. A prefix
+                    // that overlaps that state is an error, and so is a wildcard for which deny ACLs would do harm.
                     if excludes_internal {
                         acls.extend(internal::denials(role, &allow)?);
                     }

@@ -76,6 +76,7 @@ impl Admin {
             // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
             // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
+                // `Filter` is the filter of a DeleteAcls request. DescribeAcls has the same fields at its top level.
                 let Filter {
                     resource_type_filter,
                     resource_name_filter,
@@ -98,12 +99,14 @@ impl Admin {
                 })
             };
 
-            // `rounds` sends the request and passes the response to the closure. `|_| false` means that no error code
-            // is retried.
+            // `rounds` sends the request to any broker, and passes the response to the closure, which returns a result
+            // for each key. `|_| false` means that no error code is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
+                // The response groups the ACLs by resource pattern. An ACL with a code that this client does not know
+                // is left out.
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
                     let entry = |found: &wire::describe_acls_response::Acl| {

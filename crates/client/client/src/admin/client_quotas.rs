@@ -104,8 +104,9 @@ impl Admin {
     ) -> Boxed<'a, Result<BTreeMap<QuotaEntity, Quotas>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_client_quotas";
-            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
-            // uses the single key `()`, whose result `only` extracts.
+            // `rounds` runs a call for a set of keys, such as topics, and returns a result for each. This call has one
+            // result, so it uses the single key `()`, whose result `only` extracts. `build` gets the keys of one
+            // request and the request's version.
             let build = |_: &[()], _| {
                 let components = filter.parts.iter().map(|(kind, wanted)| {
                     // The numbers are the wire codes of `MatchType` in DescribeClientQuotas.
@@ -123,8 +124,8 @@ impl Admin {
                 })
             };
 
-            // `rounds` sends the request and passes the response to the closure. `|_| false` means that no error code
-            // is retried.
+            // The request goes to any broker, and the last closure turns the response into the keys' results.
+            // `|_| false` means that no error code is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];

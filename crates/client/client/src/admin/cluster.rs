@@ -109,6 +109,7 @@ impl Admin {
         let mut client = self.cluster().config().clone();
         // A closed port fails the call at once.
         client.bootstrap_connect_timeout = Duration::from_millis(1);
+        // The new client's Metadata requests must not create missing topics.
         let creates_topics = false;
         let cluster = Cluster::new(&client, &[broker.address()], ServerKind::Broker, creates_topics);
         // This broker is the only bootstrap address of the new client, so the Metadata response comes from it.
@@ -157,6 +158,7 @@ impl Admin {
                     controller: Some(response.controller_id).filter(|id| *id >= 0),
                     nodes: nodes.collect(),
                 };
+                // `key_result` gives the description if the error code is 0, and otherwise the error.
                 vec![((), key_result(response.error_code, response.error_message.as_ref(), description))]
             });
             only(CALL, outcome.await)
@@ -174,6 +176,7 @@ impl Admin {
             let deadline = tokio::time::Instant::now() + self.timeout();
             let queries = nodes.iter().map(|node| -> Boxed<'_, _> {
                 Box::pin(async move {
+                    // `Purpose::Data` selects the ordinary connection, which no long-running request blocks.
                     let broker = self.cluster().broker(node.id, Purpose::Data)?;
                     // `connect` exchanges ApiVersions, so the connection has the result without a further request.
                     let connection = self.cluster().connect(&broker, deadline).await?;
@@ -198,7 +201,6 @@ impl Admin {
             // The broker lookups read the cached metadata, so this only waits until there is some.
             self.cluster().known_metadata(deadline).await?;
             let broker = match node {
-                // `Purpose::Data` selects the ordinary connection, which no long-running request blocks.
                 Some(node) => self.cluster().broker(node, Purpose::Data)?,
                 // This prefers the least-loaded broker, and falls back on another if that one does not respond.
                 None => self.cluster().responsive_broker(self.cluster().working_broker(), deadline).await?,
@@ -225,12 +227,14 @@ impl Admin {
         self.update_features_boxed(updates, execution).await
     }
 
+    /// The body of `update_features`. It returns a result for each feature.
     fn update_features_boxed(
         &self,
         updates: BTreeMap<String, FeatureUpdate>,
         execution: Execution,
     ) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
+            // This is the call's timeout, capped at `request.timeout.ms`.
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], version| {
                 let has_upgrade_types = version >= UPGRADE_TYPES_SINCE;
@@ -260,6 +264,9 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request that `build` makes from the feature names and the negotiated version. It
+            // retries after NOT_CONTROLLER and THROTTLING_QUOTA_EXCEEDED. `key_result` turns an error code of 0 into
+            // `Ok`.
             let call = Call::new("update_features", is_controller_retry);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
                 // From version 2, the response has one result for all features.

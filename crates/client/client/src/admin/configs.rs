@@ -293,11 +293,13 @@ impl Admin {
         })
     }
 
+    /// Sends DescribeConfigs, and returns the sorted entries or the error of each resource.
     async fn describe_configs_of(
         &self,
         resources: Vec<ConfigResource>,
         options: DescribeConfigs,
     ) -> Each<ConfigResource, Vec<ConfigEntry>> {
+        // This builds one broker's request. The ignored argument is the request's version.
         let build = |resources: &[ConfigResource], _| {
             // `configuration_keys: None` requests all keys.
             let resources = resources.iter().map(|resource| Resource {
@@ -314,8 +316,9 @@ impl Admin {
             })
         };
 
-        // `rounds` sends one request to each responsible broker, and returns a result for each resource. `|_| false`
-        // means that no error code is retried.
+        // `rounds` sends one request to each responsible broker, and returns a result for each resource. `Route::Node`
+        // gets the function that names that broker, and the last closure reads its response. `|_| false` means that no
+        // error code is retried.
         let call = Call::new("describe_configs", |_| false);
         self.rounds(call, Route::Node(ConfigResource::node), resources, build, |_, response| {
             let described = response.results.into_iter().filter_map(|result| {
@@ -323,6 +326,7 @@ impl Admin {
                 let mut entries: Vec<ConfigEntry> = result.configs.into_iter().map(entry).collect();
                 // This is `sort_by` with less generated code.
                 entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
+                // `key_result` gives the entries if the error code is 0, and otherwise the error.
                 Some((resource, key_result(result.error_code, result.error_message.as_ref(), entries)))
             });
             described.collect()
@@ -408,6 +412,7 @@ impl Admin {
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let listed = response.config_resources.iter();
                 let listed = listed.filter_map(|entry| resource(entry.resource_type, &entry.resource_name)).collect();
+                // This response has no error message, hence `None`.
                 vec![((), key_result(response.error_code, None, listed))]
             });
             only(CALL, outcome.await)

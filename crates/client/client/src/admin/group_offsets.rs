@@ -54,11 +54,14 @@ impl Admin {
         is_stable: bool,
     ) -> Boxed<'a, Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError>> {
         Box::pin(async move {
+            // The call retries the error codes of a coordinator change. Its keys are group ids, one in each request.
+            // Its version is limited because the caller names topics, and has no ids for them.
             let call = Call::new("list_group_offsets", is_coordinator_change)
                 .at_most(LAST_VERSION_WITH_TOPIC_NAMES)
                 .keys_per_request(1);
             let build = |groups: &[String], version| {
-                // Null topics request the offsets of all partitions.
+                // `by_topic` maps each topic to its partition numbers. Null topics request the offsets of all
+                // partitions.
                 let topics = partitions.map(by_topic);
                 let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
                 // A broker without this flag gets the request without it, instead of failing the call.
@@ -93,6 +96,8 @@ impl Admin {
 
             self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
                 let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
+                // `error_of` and `key_result` turn a code other than 0 into an error. `None` is the error message,
+                // which the offset APIs do not have.
                 let mut group_error = error_of(response.error_code, None);
                 // The broker returns -1 for an unknown leader epoch, and the offset -1 for a partition without a
                 // commit.
@@ -142,6 +147,8 @@ impl Admin {
                     }
                 }
 
+                // An error of the group fails the call or causes a retry, whereas a partition's error affects only its
+                // own entry.
                 match group_error {
                     Some(rejection) => Err(rejection),
                     None => Ok(found),
@@ -361,6 +368,7 @@ impl Admin {
         build: impl Fn(&[String], i16) -> Result<R, AdminError> + Sync,
         read: impl Fn(R::Response) -> super::rounds::KeyResult<V> + Sync,
     ) -> Result<V, AdminError> {
+        // The route takes a function from a key to its group id. Here the key is the group id.
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
         let outcomes = self.rounds(call, route, [group.to_owned()], build, |groups, response| {
             let outcome = read(response);

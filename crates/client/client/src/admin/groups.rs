@@ -146,8 +146,11 @@ impl Admin {
         filter: &'a GroupFilter,
     ) -> Boxed<'a, Result<Gathered<GroupListing>, AdminError>> {
         Box::pin(async move {
+            // The closure selects the error codes after which the request is retried.
             let call = Call::new("list_groups", |code| code.is_retriable());
             let build = |_: &[NodeId], version| {
+                // `version` is the one that this broker will get. If it lacks a filter's field, the broker would list
+                // all groups, so the call fails for that broker instead.
                 let is_unsupported = (version < STATES_SINCE && !filter.states.is_empty())
                     || (version < TYPES_SINCE && !filter.kinds.is_empty());
                 if is_unsupported {
@@ -171,6 +174,8 @@ impl Admin {
                     kind: GroupKind::from_name(&group.group_type),
                 });
                 let listed: Vec<GroupListing> = listed.collect();
+                // `nodes` has only the broker that has responded. `key_result` is `Err` unless the code is 0, and its
+                // `None` stands for the error message, which ListGroups lacks.
                 nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
             });
 
@@ -241,6 +246,8 @@ impl Admin {
             Ok(ConsumerGroupDescribeRequest { group_ids, ..ConsumerGroupDescribeRequest::default() })
         };
 
+        // `rounds` sends each group id to its coordinator, and retries after the errors that `call` names.
+        // `String::clone` maps a key to its group id.
         self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups, build, |_, response| {
             response.groups.into_iter().map(consumer_group).collect()
         })
@@ -349,7 +356,7 @@ fn consumer_group(group: consumer_protocol::Group) -> (String, KeyResult<GroupDe
     (group_id, key_result(group.error_code, group.error_message.as_ref(), description))
 }
 
-/// Brokers before 3.9 report this state for a group that does not exist.
+/// Before version 6, DescribeGroups reports this state and no error for a group that does not exist (KIP-1043).
 const DEAD: &str = "Dead";
 
 /// Converts one group of a DescribeGroups response to its id and its result.

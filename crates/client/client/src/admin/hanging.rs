@@ -127,9 +127,11 @@ impl Admin {
         self.abort_transaction_boxed(abort).await
     }
 
+    /// The body of `abort_transaction`, boxed so that it is compiled once, in this crate.
     fn abort_transaction_boxed<'a>(&'a self, abort: &'a AbortTransaction) -> Boxed<'a, Result<(), AdminError>> {
         Box::pin(async move {
             const CALL: &str = "abort_transaction";
+            // The second argument is the request version.
             let build = |keys: &[TopicPartition], _| {
                 let topics = keys.iter().map(|key| Topic {
                     name: (&key.topic).into(),
@@ -148,7 +150,9 @@ impl Admin {
                 Ok(WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() })
             };
 
-            // `rounds` sends the request to the partition's leader, and retries retriable errors.
+            // `rounds` sends the request to the partition's leader, and retries retriable errors. `Route::Leader` takes
+            // a function from the call's key to its partition, and here the key is the partition itself. The last
+            // closure gives each partition's result, which has an error code but neither a message nor a value.
             let route = Route::Leader(TopicPartition::clone);
             let outcomes: Each<TopicPartition, ()> = self
                 .rounds(Call::new(CALL, is_retriable), route, [abort.partition.clone()], build, |_, response| {

@@ -105,13 +105,16 @@ impl Admin {
         self.plan_group_offsets_boxed(group, targets).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate. Only a failure to read the
+    /// group's offsets fails the whole call. Any other error fails one partition.
     fn plan_group_offsets_boxed<'a>(
         &'a self,
         group: &'a str,
         targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
         Box::pin(async move {
-            // Lists an offset for each partition whose target `spec` maps to a query.
+            // Runs ListOffsets for the partitions for whose target `spec` returns a query. With `ReadUncommitted`, the
+            // latest offset is the high watermark instead of the last stable offset.
             let list = |spec: fn(OffsetTarget) -> Option<OffsetSpec>| {
                 let specs = targets.iter().filter_map(move |(key, target)| Some((key.clone(), spec(*target)?)));
                 self.list_offsets(specs, IsolationLevel::ReadUncommitted)
@@ -145,6 +148,7 @@ impl Admin {
                 };
 
             let plan = |key: &TopicPartition, target| {
+                // These are the bounds of a valid offset. If the broker has returned no end, the log counts as empty.
                 let first = listed_offset(&starts, key)?.unwrap_or(0);
                 let end = listed_offset(&ends, key)?.unwrap_or(first);
                 let committed = match committed.get(key) {

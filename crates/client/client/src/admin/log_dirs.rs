@@ -87,6 +87,7 @@ impl Admin {
                     })
                     .collect()
             });
+            // The closure selects the error codes that are retried.
             let call = Call::new("describe_log_dirs", |code| code.is_retriable()).keys_per_request(1);
             let build = |_: &[NodeId], _| {
                 Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
@@ -95,6 +96,7 @@ impl Admin {
             // The keys are the brokers' ids, so `rounds` sends one request to each broker and returns a result for
             // each.
             self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
+                // `None` is the error message, which this API does not have.
                 let broker_error = error_of(response.error_code, None);
                 let outcome: KeyResult<Each<String, LogDir>> = match broker_error {
                     Some(rejection) => Err(rejection),
@@ -116,12 +118,17 @@ impl Admin {
         self.alter_replica_log_dirs_boxed(moves.into_iter().collect()).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate. The result is a map with the
+    /// outcome for each replica.
     fn alter_replica_log_dirs_boxed(
         &self,
         moves: Vec<(TopicPartitionReplica, String)>,
     ) -> Boxed<'_, Each<TopicPartitionReplica, ()>> {
         Box::pin(async move {
+            // `collect_map` is a `collect` that compiles to less code. If a replica is listed twice, its last path
+            // wins.
             let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect_map();
+            // This builds the request for the replicas of one broker. The unused argument is the request's version.
             let build = |replicas: &[TopicPartitionReplica], _| {
                 // The request lists its partitions by target directory, and then by topic.
                 let mut by_path: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
@@ -141,6 +148,7 @@ impl Admin {
 
             // `|_| false` means that no error code is retried.
             let call = Call::new("alter_replica_log_dirs", |_| false);
+            // `rounds` groups the replicas by the broker that the route returns, and sends one request to each broker.
             let route = Route::Node(|replica: &TopicPartitionReplica| Some(replica.broker));
             self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
                 // The response does not name the broker, but all replicas of one request are on the same one.
@@ -148,6 +156,8 @@ impl Admin {
                 let moved = response.results.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |result| {
                         let partition = key(&topic.topic_name, result.partition_index);
+                        // The result is `Ok(())` for the error code 0. `None` is the error message, which this API does
+                        // not have.
                         (TopicPartitionReplica { partition, broker }, key_result(result.error_code, None, ()))
                     })
                 });

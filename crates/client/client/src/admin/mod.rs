@@ -149,11 +149,14 @@ impl Admin {
     /// Creates an admin client, which connects on its first call. Fails if the configuration is invalid.
     pub fn new(config: AdminConfig) -> Result<Admin, ConfigError> {
         config.check()?;
+        // With `bootstrap.controllers`, the client connects to the controllers instead of the brokers (KIP-919).
         let (bootstrap, kind) = match config.bootstrap_controllers.as_slice() {
             [] => (&config.client.bootstrap_servers, ServerKind::Broker),
             _ => (&config.bootstrap_controllers, ServerKind::Controller),
         };
+        // The metadata requests of an admin client must not auto-create topics.
         let creates_topics = false;
+        // `Cluster` owns the connections, the cached metadata and the task that refreshes it.
         let cluster = Cluster::new(&config.client, bootstrap, kind, creates_topics);
         let timeout = config.api_timeout;
         Ok(Admin { shared: Arc::new(Shared { config, cluster }), timeout, unknowns: None })
@@ -171,8 +174,9 @@ impl Admin {
         Admin { timeout, ..self.clone() }
     }
 
-    /// Returns a client with the same credentials and its own connections. They name a service's caller, as JSON, for
-    /// Vltava's history of changes. Apache Kafka ignores that.
+    /// Returns a client with the same credentials and its own connections. They tell the broker on whose behalf a
+    /// service makes the requests. Vltava records that `caller`, a JSON text, in its history of changes, and Apache
+    /// Kafka ignores it.
     #[doc(hidden)]
     #[must_use]
     pub fn for_caller(&self, caller: &str) -> Admin {

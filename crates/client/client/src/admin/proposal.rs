@@ -40,6 +40,7 @@ pub fn propose_reassignment(
             )));
         }
 
+        // Random values keep all topics from starting at the same broker with the same followers.
         let start = random() as usize;
         let shift = random() as usize;
         for (index, &(key, _)) in partitions.iter().enumerate() {

@@ -71,8 +71,9 @@ impl Admin {
                 Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
             };
 
-            // `rounds` sends the request that `build` makes, retries the error codes that `call` selects, and returns a
-            // result for each key.
+            // `rounds` sends the request that `build` makes to any broker, which forwards it to the quorum's leader. It
+            // retries the error codes that `call` selects. The closure turns a response into a result for each key,
+            // in which an error is a pair of the code and the message.
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {

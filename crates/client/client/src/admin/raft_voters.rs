@@ -43,6 +43,7 @@ impl Admin {
     ) -> Boxed<'a, Result<(), AdminError>> {
         Box::pin(async move {
             const CALL: &str = "add_raft_voter";
+            // This is the call's timeout, capped at `request.timeout.ms`.
             let timeout_ms = self.broker_timeout_ms();
             // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
             // uses the single key `()`, whose result `only` extracts.
@@ -65,7 +66,8 @@ impl Admin {
             };
 
             // `rounds` sends the request that `build` makes, retries the error codes that `call` selects, and returns a
-            // result for each key.
+            // result for each key. A broker forwards the request to the active controller. `key_result` gives its last
+            // argument if the error code is 0, and otherwise the error.
             let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]

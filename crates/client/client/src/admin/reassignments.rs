@@ -200,9 +200,12 @@ impl Admin {
     ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "elect_leaders";
+            // The request carries the call's timeout, capped at `request.timeout.ms`.
             let timeout_ms = self.broker_timeout_ms();
+            // All partitions go in one request, under the single key `()`, whose result `only` extracts.
             let build = |_: &[()], version| {
-                // Version 0 has no election type, and always elects the preferred leader.
+                // Version 0 has no election type, and always elects the preferred leader. So an unclean election fails
+                // without a request.
                 if version == 0 && election == ElectionType::Unclean {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
@@ -221,17 +224,22 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request to the controller, and retries after a controller change or throttling.
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let elected = response.replica_election_results.iter().flat_map(|topic| {
                     topic.partition_result.iter().map(|result| {
+                        // `key_result` returns its last argument for the code 0, and otherwise the code and the
+                        // message. `rounds` converts only the outer error into an `AdminError`, so a partition's is
+                        // converted here.
                         let rejection = |(code, message)| AdminError::Refused { code, message };
                         let outcome =
                             key_result(result.error_code, result.error_message.as_ref(), ()).map_err(rejection);
                         (key(&topic.topic, result.partition_id), outcome)
                     })
                 });
-                // An error of the whole request fails the call. Otherwise each partition has its own result.
+                // An error of the whole request, which has no message, fails the call. Otherwise each partition has its
+                // own result.
                 vec![((), key_result(response.error_code, None, elected.collect_map()))]
             });
             only(CALL, outcome.await)

@@ -96,7 +96,7 @@ impl Admin {
         specs: BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
     ) -> Each<TopicPartition, ListedOffset> {
-        // The broker's limit is this call's timeout, capped at `request.timeout.ms`.
+        // This is the call's timeout, capped at `request.timeout.ms`. The request passes it to the broker.
         let timeout_ms = self.broker_timeout_ms();
         let spec = |topic: &str, partition| specs.get(&TopicPartition::new(topic, partition)).copied();
         // `keys` are the partitions of one leader, and `version` is the newest version that both sides support.
@@ -106,7 +106,8 @@ impl Admin {
                 return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
             }
 
-            // Send the leader epoch, so that a broker with stale metadata rejects the request (KIP-320).
+            // Send the leader epoch, so that a broker with stale metadata rejects the request (KIP-320). `NO_EPOCH`,
+            // for an unknown leader, turns that check off.
             let metadata = self.cluster().metadata();
             let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| Topic {
@@ -135,7 +136,8 @@ impl Admin {
 
         let call = Call::new("list_offsets", is_retriable);
         // `rounds` sends the request from `build` to each leader, reads the response with the closure, and repeats this
-        // for the partitions that failed with a retriable error.
+        // for the partitions that failed with a retriable error. `Route::Leader` takes the function that gives a key's
+        // partition, which here is the key itself. The closure ignores its first argument, the request's keys.
         self.rounds(call, Route::Leader(TopicPartition::clone), specs.keys().cloned(), build, |_, response| {
             let listed = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |result| {

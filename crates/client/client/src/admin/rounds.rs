@@ -198,8 +198,9 @@ impl Admin {
         with_failures(done.into_inner(), &keys, failures)
     }
 
-    /// Runs rounds until each of `count` keys has succeeded or has failed permanently. The future is boxed so that it
-    /// is compiled in this crate, not in each crate that calls it.
+    /// Runs rounds until each of `count` keys has succeeded or has failed permanently, and returns the failed keys.
+    /// `exchange` stores the results of the others. The future is boxed so that it is compiled in this crate, not in
+    /// each crate that calls it.
     fn retry<'a>(
         &'a self,
         call: Call,
@@ -220,6 +221,8 @@ impl Admin {
             while !pending.is_empty() {
                 let destinations = self.destinations(&targets, &pending, completed_rounds, deadline).await;
                 let (groups, mut unrouted) = group(pending, destinations, call.keys_per_request);
+                // At the deadline, a lookup fails with a mere timeout. The key's error from the previous round says
+                // more.
                 if Instant::now() >= deadline {
                     restore_causes(&mut unrouted, &retried);
                 }
@@ -257,6 +260,7 @@ impl Admin {
             self.record_failures(call, &targets, &failed);
             failed
         });
+        // This informs a command-line tool's user once if the whole call is slow, even if nothing has failed yet.
         Box::pin(long_wait::report_if_slow(call.name, all_rounds))
     }
 
@@ -309,8 +313,8 @@ impl Admin {
         failures.collect()
     }
 
-    /// Returns one destination for each entry of `keys`. `rounds` is the number of rounds that have already run.
-    /// Finds the broker for each key. After a failed round, refreshes the metadata and coordinators first.
+    /// Finds the broker for each entry of `keys`. `rounds` is the number of rounds that have already run. After a
+    /// failed round, it refreshes the metadata and the coordinators first.
     async fn destinations(
         &self,
         targets: &Targets,
@@ -334,11 +338,12 @@ impl Admin {
             Targets::Controller => {
                 // `Purpose::Data` selects a node's connection for ordinary requests.
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
+                // If the controller is not among the known nodes, the least-loaded node is tried instead.
                 let first = controller.unwrap_or_else(|_| cluster.any_broker());
                 let destination = match cluster.kind() {
                     // The client is connected to the controllers, and a standby controller does not forward requests.
                     ServerKind::Controller => Ok(first),
-                    // Every broker forwards the request to the controller.
+                    // Every broker forwards the request to the controller, so another one may replace a silent `first`.
                     ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Failure::from),
                 };
                 vec![destination; keys.len()]

@@ -75,7 +75,8 @@ pub struct ScramRotation {
     pub mechanism: ScramMechanism,
     /// The new password.
     pub password: Secret,
-    /// The salt of the stored credential.
+    /// The salt of the stored credential. Both passwords must share it and the iteration count, because the broker
+    /// sends these before it knows which password the client has.
     pub salt: Vec<u8>,
     /// The iteration count of the stored credential.
     pub iterations: u32,
@@ -106,6 +107,7 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "describe_scram_credentials";
             let users: Vec<String> = users;
+            // `rounds`, below, passes the keys and the API version, neither of which this request needs.
             let build = |_: &[()], _| {
                 let users = users.iter().map(|name| User { name: name.into(), ..User::default() }).collect::<Vec<_>>();
                 // A null list requests all users.
@@ -113,8 +115,10 @@ impl Admin {
                 Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
             };
 
-            // `rounds` is the retry loop of the admin calls, and returns a result for each key. One request covers all
-            // users, so the call has the single key `()`, whose result `only` extracts. No error code is retried.
+            // `rounds` is the retry loop of the admin calls, and returns a result for each key. One request to any
+            // broker covers all users, so the call has the single key `()`, whose result `only` extracts. `|_| false`
+            // means that no error code is retried. A top-level error fails the call, and a user's error only that
+            // user's entry in `Each`, a map of results.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];

@@ -129,6 +129,7 @@ impl Admin {
             // target from a consumer group's committed offset. So relative targets are made absolute here first.
             let is_relative =
                 targets.values().any(|target| matches!(target, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
+            // `Each` is a map with a result or an error for each key. `current` has the group's start offsets.
             let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
             let mut planned = Each::new();
 

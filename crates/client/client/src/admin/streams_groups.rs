@@ -111,6 +111,7 @@ impl Admin {
             Ok(StreamsGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
         };
 
+        // `rounds` routes each key to its coordinator. `String::clone` maps a key to the group id, which it already is.
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
         let described =
             self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(group).collect());
@@ -152,7 +153,7 @@ impl StreamsSubtopology {
 
 impl StreamsGroupDescription {
     /// Converts the group to the description that all group types share. `exists` returns whether a topic has a
-    /// partition.
+    /// partition. The input topics of a subtopology may differ in size, so a task's partition can be missing in some.
     fn to_group(&self, exists: &dyn Fn(&str, i32) -> bool) -> GroupDescription {
         // A task reads the partition with its number in each input topic of its subtopology.
         let partitions = |tasks: &StreamsTasks| {
@@ -171,7 +172,8 @@ impl StreamsGroupDescription {
             found
         };
 
-        // The member type (`upgraded`) and the protocol metadata exist only in consumer and classic groups.
+        // The protocol metadata and `upgraded`, which says whether a member uses the consumer protocol (KIP-848), exist
+        // only in consumer and classic groups. All members run the same topology, so each subscribes to all its inputs.
         let members = self.members.iter().map(|member| GroupMember {
             member_id: member.member_id.clone(),
             instance_id: None,

@@ -27,6 +27,7 @@ impl Admin {
     /// awaits it.
     fn describe_streams_topologies_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, Option<String>>> {
         Box::pin(async move {
+            // A `Call` has the operation's name, and the test for the error codes that are retried.
             let call = Call::new("describe_streams_topologies", is_coordinator_change);
             let build = |groups: &[String], version: i16| {
                 Ok(StreamsGroupDescribeRequest {
@@ -37,9 +38,11 @@ impl Admin {
                 })
             };
 
+            // The function gives the group id of a key, which here is the key itself.
             let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
             // `rounds` sends the request from `build` to each coordinator, and retries the groups whose coordinator has
-            // changed.
+            // changed. The closure splits a response into a result for each group, so groups succeed or fail
+            // independently.
             self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(result).collect())
                 .await
         })

@@ -84,12 +84,13 @@ impl Admin {
     }
 
     /// Fetches up to `partition_max_bytes` from the offset of each partition, and searches the batches for a record.
+    /// The result has a probe or an error for each partition.
     async fn probe_timestamps(
         &self,
         offsets: &BTreeMap<TopicPartition, Offset>,
         partition_max_bytes: i32,
     ) -> Each<TopicPartition, Probe> {
-        // `keys` are the partitions of one leader.
+        // `keys` are the partitions of one leader. The second argument is the request's version.
         let build = |keys: &[TopicPartition], _: i16| {
             let mut topics = Vec::new();
             for (topic, numbers) in by_topic(keys) {
@@ -122,6 +123,8 @@ impl Admin {
         // The request names its topics, and later versions of Fetch accept only topic ids.
         let call = Call::new("record_timestamps", is_retriable).at_most(LAST_VERSION_WITH_TOPIC_NAMES);
         let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
+        // `rounds` sends a request to the leader of each key, and retries the retriable errors. The route's function
+        // maps a key to its partition, which here is the key itself.
         self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await
     }
 }

@@ -88,6 +88,8 @@ impl Admin {
             let owner = token.owner.as_deref().map(split_principal).transpose()?;
             let renewers =
                 token.renewers.iter().map(|renewer| split_principal(renewer)).collect::<Result<Vec<_>, _>>()?;
+            // `build` makes the request of each attempt. It ignores its arguments: the keys (see below) and the
+            // version.
             let build = |_: &[()], _| {
                 let renewers = renewers.iter().map(|(kind, name)| Renewer {
                     principal_type: (*kind).into(),
@@ -105,7 +107,7 @@ impl Admin {
 
             // `rounds` is the retry loop of the admin calls, and returns a result for each key. The calls in this file
             // send one request, so they have the single key `()`, whose result `only` extracts. Any broker forwards the
-            // request to the controller.
+            // request to the controller. It is retried after NOT_CONTROLLER and THROTTLING_QUOTA_EXCEEDED.
             let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
                 let created = DelegationToken {
                     id: response.token_id.into(),

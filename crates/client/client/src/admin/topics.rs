@@ -27,6 +27,8 @@ const PAGE_PARTITIONS: i32 = 2_000;
 const DELETE_BY_ID_SINCE: i16 = 6;
 /// The first version of Metadata that takes ids.
 const METADATA_BY_ID_SINCE: i16 = 12;
+/// The first version of Metadata that can forbid the creation of its topics.
+const METADATA_WITHOUT_CREATION_SINCE: i16 = 4;
 
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,9 +165,10 @@ impl Admin {
         execution: Execution,
     ) -> Boxed<'_, Each<String, CreatedTopic>> {
         Box::pin(async move {
+            // If a name appears twice, the last topic wins. `collect_map` is `collect` for a `BTreeMap`.
             let topics: BTreeMap<String, NewTopic> =
                 topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect_map();
-            // The broker's limit is this call's timeout, capped at `request.timeout.ms`.
+            // How long the controller may take: this call's timeout, capped at `request.timeout.ms`.
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], _| {
                 Ok(CreateTopicsRequest {
@@ -178,7 +181,8 @@ impl Admin {
 
             let call = Call::new("create_topics", is_controller_retry);
             // `rounds` sends the request from `build`, reads a result for each topic with the closure, and repeats this
-            // for the topics that failed because the controller has changed or has throttled the request.
+            // for the topics that failed because the controller has changed or has throttled the request. `build` gets
+            // the topics to send and the request's version, and the closure gets those topics and the response.
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let created = response.topics.into_iter().map(|topic| {
                     let configs = topic.configs.map(|configs| {
@@ -191,6 +195,7 @@ impl Admin {
                         replication_factor: Some(topic.replication_factor).filter(|factor| *factor >= 0),
                         configs,
                     };
+                    // `key_result` returns `created` if the error code is 0, and otherwise the code and the message.
                     (topic.name.into(), key_result(topic.error_code, topic.error_message.as_ref(), created))
                 });
                 created.collect()
@@ -477,9 +482,15 @@ impl Admin {
     async fn describe_by_metadata(&self, names: Vec<String>) -> Each<String, TopicDescription> {
         // No error code is retried, so an unknown topic fails at once.
         let call = Call::new("describe_topics", |_| false);
-        let build = |names: &[String], _| {
+        let build = |names: &[String], version: i16| {
             let topics = names.iter().map(|name| MetadataTopic { name: Some(name.into()), ..MetadataTopic::default() });
-            Ok(MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() })
+            // Older versions lack the field, and can be encoded only with its default, which is true.
+            let allow_auto_topic_creation = version < METADATA_WITHOUT_CREATION_SINCE;
+            Ok(MetadataRequest {
+                topics: Some(topics.collect()),
+                allow_auto_topic_creation,
+                ..MetadataRequest::default()
+            })
         };
 
         self.rounds(call, Route::Any, names, build, |_, response| {
@@ -565,7 +576,6 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
         eligible_leader_replicas: partition.eligible_leader_replicas,
         last_known_elr: partition.last_known_elr,
     });
-    // Otherwise this page is the first to mention the topic.
     if let Some(Ok(earlier)) = found.get_mut(&name) {
         earlier.partitions.extend(partitions);
         return;

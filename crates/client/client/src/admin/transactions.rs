@@ -102,7 +102,8 @@ impl Admin {
             };
 
             // `rounds` sends the request from `build` to each leader, reads the response with the closure, and repeats
-            // this for the partitions that failed with a retriable error.
+            // this for the partitions that failed with a retriable error. The route's function maps a key to its
+            // partition, which here is the key itself.
             self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
                 let described = response.topics.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |result| {
@@ -160,7 +161,8 @@ impl Admin {
                 })
             };
 
-            // The keys of this call are the broker ids, so each broker gets one request and has its own result.
+            // `rounds` sends the requests, reads each response with the closure, and retries retriable errors. The keys
+            // of this call are the broker ids, so each broker gets one request and has its own result.
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
                 let listed = response.transaction_states.into_iter().map(|state| TransactionListing {
@@ -174,6 +176,7 @@ impl Admin {
             });
             // Merge the brokers' lists, and keep the error of each broker that failed.
             let mut gathered = Gathered::of(outcomes.await);
+            // `shared_sort_by` gives the result of `sort_by` with less generated code.
             gathered.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
             Ok(gathered)
         })
@@ -207,6 +210,7 @@ impl Admin {
                 })
             };
 
+            // Each request goes to the transaction coordinator of its key, which is the transactional id itself.
             let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
             self.rounds(call, route, transactional_ids, build, |ids, response| {
                 let producer = (response.producer_id, response.producer_epoch);

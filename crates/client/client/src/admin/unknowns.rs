@@ -1,4 +1,4 @@
-//! What an answer lacks, and why.
+//! What an answer lacks, and why. An answer is the whole output of a command or of a console page.
 //!
 //! A command or a page combines many calls, and can do without most of them. The failure of such a call must not look
 //! like an empty result. So a [recording](Admin::recording) client adds each failed read to its [`Unknowns`] before it
@@ -59,7 +59,8 @@ impl Part {
         Part { noun, operation: "Describe" }
     }
 
-    /// What the call with this name reads. `None` for a change, whose outcome is the answer itself.
+    /// What the admin call with this name reads. `None` for a call that changes the cluster: its caller reports the
+    /// outcome anyway, so a failure is not recorded.
     pub(super) fn of_call(call: &str) -> Option<Part> {
         Some(match call {
             "fetch_records" => Part { noun: "the records", operation: "Read" },
@@ -83,6 +84,7 @@ impl Part {
             "list_group_offsets" | "list_offsets_of_groups" | "list_share_group_offsets" => {
                 Part::described("the committed offsets")
             }
+            // By its name, any other such call is a read too, and gets a general noun.
             _ if call.starts_with("describe_") || call.starts_with("list_") => Part::described("the description"),
             _ => return None,
         })
@@ -155,7 +157,7 @@ impl Unknowns {
         Unknowns(Arc::new(Mutex::new(recorded)))
     }
 
-    /// The notes, and a sentence for each failure. `explain` words an error.
+    /// The notes, and a sentence for each failure. `explain` turns an error into text.
     ///
     /// `reported` has the lines in which the answer names failures itself. A failure is left out if such a line or a
     /// note has both its error and its subject.

@@ -128,7 +128,7 @@ impl Broker {
             }
 
             waits_for_attempt = true;
-            // The sender lives as long as this handle.
+            // This cannot fail, because the sender lives as long as this handle.
             if states.changed().await.is_err() {
                 continue;
             }
@@ -168,6 +168,7 @@ impl Broker {
         // The timeout doubles with each failure. `delay` counts from 1, so the first attempt gets the initial timeout.
         let setup_timeouts = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
         let began = Instant::now();
+        // The random number is the jitter, here and for the reconnect backoff.
         let outcome =
             shared.dialer.connect(peer.clone(), setup_timeouts.delay(failures + 1, shared.random.next_u64())).await;
 
@@ -189,7 +190,8 @@ impl Broker {
             }
         };
 
-        // Discard the result if the node's address changed during the attempt.
+        // If the node's address changed during the attempt, the result is about the old one. `Idle` makes the waiting
+        // callers start a new attempt.
         let moved = self.peer().address != peer.address;
         shared.state.send_replace(if moved { State::Idle } else { next });
     }

@@ -53,7 +53,8 @@ impl Cluster {
     }
 
     /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] finds them in the
-    /// cache. It skips the keys that fail: `coordinator` requests them again and returns their errors.
+    /// cache. It skips the keys that fail or exceed `MAX_PREFETCHED`: `coordinator` requests those one by one, and
+    /// returns their errors.
     pub(crate) async fn prefetch_coordinators(&self, kind: CoordinatorKind, keys: &[String], deadline: Instant) {
         let mut coordinator_keys: Vec<Str> = Vec::new();
         for key in keys {

@@ -123,10 +123,12 @@ impl NodeCheck {
         let node_health = &cluster.shared().node_health;
         // A node that does not even complete a connection setup needs no probe.
         let is_silent = !is_connected || !self.responds(cluster).await;
-        // Brokers delay fetches and heartbeats on purpose. Any other late response may mean that the leader is
-        // isolated.
+        // Brokers delay fetches and group requests on purpose, and those have their own connections. The `Data`
+        // connection carries all other requests. If its response is late although the node responds to the probe, the
+        // node may be a leader that is cut off from the other brokers.
         if is_silent || self.purpose == Purpose::Data {
-            // The refreshed metadata shows whether leaderships have moved, and `NodeHealth::observe` records that.
+            // The entry steers requests that any broker can serve, such as this metadata refresh, to other nodes. The
+            // new metadata shows whether leaderships have moved, and `NodeHealth::observe` records that.
             node_health.lock().late.insert(self.node, Instant::now());
             cluster.refresh();
         }
@@ -152,6 +154,7 @@ impl NodeCheck {
         let Some(broker) = idle.or_else(|| cluster.broker(self.node, Purpose::Probe).ok()) else { return false };
         let setup_time = cluster.broker(self.node, self.purpose).map_or(Duration::ZERO, |broker| broker.setup_time());
         let limit = (setup_time * 2).clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
+        // The probe is an ApiVersions request, or a connection setup, which includes one.
         matches!(timeout(limit, hedge::probe(broker)).await, Ok(Ok(_)))
     }
 

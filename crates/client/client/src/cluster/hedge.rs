@@ -19,8 +19,8 @@ const HEDGE_DELAY: Duration = Duration::from_millis(500);
 const MAX_HEDGES: usize = 4;
 
 impl Shared {
-    /// Returns the result from `first`, unless another broker succeeds earlier. `request` must be safe to repeat and to
-    /// cancel.
+    /// Returns the result from `first`, unless another broker succeeds earlier. An error from `first` also cancels the
+    /// hedges. `request` must be safe to repeat and to cancel, and must send nothing until its future is polled.
     pub(super) async fn hedged<'a, T: Send + 'a>(
         &'a self,
         first: &Broker,
@@ -28,8 +28,8 @@ impl Shared {
     ) -> Result<T, RequestError> {
         let hedges = async {
             sleep(HEDGE_DELAY).await;
-            // Prefer brokers that are not in a reconnect backoff, then connected ones with few requests. Ties are
-            // random.
+            // The candidates are the brokers in the metadata, or the bootstrap addresses if no broker is known. Those
+            // that are not in a reconnect backoff come first, then connected ones with few requests. Ties are random.
             let mut others = self.candidates();
             others.retain(|broker| !broker.is(first));
             others.sort_by_cached_key(|broker| (broker.backoff_until(), broker.load(), self.random.next_u64()));
@@ -70,6 +70,7 @@ impl Cluster {
     /// address.
     pub(crate) fn working_broker(&self) -> Broker {
         let least_loaded = self.any_broker();
+        // `ready` returns the broker's connection if that is open.
         if least_loaded.ready().is_some() {
             return least_loaded;
         }
@@ -84,6 +85,7 @@ impl Cluster {
 
         let metadata = self.metadata();
         let node = metadata.nodes.values().find(|node| connected_addresses.contains(&node.address()));
+        // A broker has a connection for each purpose. `Data` is the one for ordinary requests.
         let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
         broker.filter(|broker| broker.backoff_until().is_none()).unwrap_or(least_loaded)
     }

@@ -166,8 +166,8 @@ impl Metadata {
     }
 }
 
-/// Converts a topic of a response. `known` is its entry in the previous snapshot, from which a partition keeps its
-/// state if the response has an older leader epoch.
+/// Converts a topic of a response. `known` is its entry in the previous snapshot. A partition keeps its state from
+/// there if the response has an older leader epoch, which means that the responding broker's metadata lags behind.
 fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
     // The epochs of a deleted topic do not apply to a new topic with the same name.
     let known = known.filter(|known| known.id == topic.topic_id);
@@ -175,7 +175,8 @@ fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
     let mut partitions = vec![PartitionInfo::default(); count];
 
     for partition in &topic.partitions {
-        // The response lists the partitions in any order. One with an impossible index is ignored.
+        // The response lists the partitions in any order. One with an impossible index is ignored, so an entry keeps
+        // its default, which has no leader.
         let Some(index) = usize::try_from(partition.partition_index).ok().filter(|index| *index < count) else {
             continue;
         };

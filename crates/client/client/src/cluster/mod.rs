@@ -6,8 +6,8 @@
 //!                 refresh.rs: one task keeps the metadata fresh ──▶ watch::Sender<Arc<Metadata>>
 //! ```
 //!
-//! Each client has its own [`Cluster`]. The bootstrap addresses are used only for the first metadata, and again when no
-//! known node responds (KIP-899).
+//! Each producer or consumer has its own [`Cluster`], which its admin client shares. The bootstrap addresses are used
+//! only for the first metadata, and again when no known node responds (KIP-899).
 
 mod broker;
 mod coordinator;
@@ -67,7 +67,8 @@ pub(crate) enum Interest {
 #[derive(Clone, Debug)]
 struct MetadataFailure {
     error: RequestError,
-    /// Whether the error is not retried.
+    /// Whether the refresh task has given up: all bootstrap addresses have failed with non-retriable errors, or none
+    /// was reached within the bootstrap timeout.
     is_final: bool,
     /// No broker has responded yet, and every bootstrap address has failed.
     is_unreachable: bool,
@@ -264,7 +265,8 @@ impl Cluster {
         self.metadata_after(known, deadline).await
     }
 
-    /// Waits for metadata with a version above `version`, and requests a refresh if needed.
+    /// Waits for metadata with a version above `version`, and requests a refresh if needed. The version is the client's
+    /// own count of metadata responses and leader updates. Fails at the deadline, or when the refresh task gives up.
     pub(crate) async fn metadata_after(&self, version: u64, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
         let mut changes = self.metadata_changes();
         let mut last_failure = self.shared().last_failure.subscribe();
@@ -362,10 +364,9 @@ impl Cluster {
         match tokio::time::timeout_at(deadline, broker.connection()).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => {
-                // Nobody retries such a failure, so nobody else would learn that the node has left the cluster, as one
-                // with a revoked certificate does.
-                // `is_final` means that a retry does not help. A bootstrap address has no node id, and is not in the
-                // metadata.
+                // A failure that `is_final` is not retried. Without this refresh, the client would not learn that the
+                // node has left the cluster, as one with a revoked certificate does. A bootstrap address has no node
+                // id, and is not in the metadata.
                 if error.reason.is_final() && broker.node().is_some() {
                     self.refresh();
                 }

@@ -49,8 +49,8 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
     let mut wait = LongWait::default();
 
     loop {
-        // A failure that is still recorded here was final. A consumer does not wait for metadata, and so would not
-        // request another attempt.
+        // A success clears `last_failure`, so a failure that is still recorded here was final. A consumer does not wait
+        // for metadata, and so would not request another attempt.
         let retries_for_consumer = shared.last_failure.borrow().is_some() && shared.has_lasting_interest();
         let age =
             tokio::time::sleep(if retries_for_consumer { REJECTION_RETRY_DELAY } else { config.metadata_max_age });
@@ -67,6 +67,7 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
         let first_attempt = *first_attempt.get_or_insert_with(Instant::now);
         // The loop yields whether the nodes or topics have changed. It yields false after a final failure.
         let has_changed = loop {
+            // `metadata_broker` chooses among the known brokers, or among the bootstrap addresses if none is known.
             let broker = progress.untried(&shared).unwrap_or_else(|| shared.metadata_broker());
             match fetch_hedged(&shared, &broker).await {
                 Ok(response) => {
@@ -98,6 +99,9 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                             error.is_authentication_failure().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
 
+                    // `is_unreachable` lets a program report the cause while the retries continue. An authentication
+                    // failure must also be `is_persistent` to count for the whole cluster, because a short one may
+                    // come from a broker that lacks a new signing key or password.
                     shared.last_failure.send_replace(Some(MetadataFailure {
                         error: final_error.unwrap_or(error),
                         is_final,
@@ -112,8 +116,9 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                 }
             }
 
+            // The next attempt waits for a backoff, unless it goes to a bootstrap address that has not been tried yet.
             if progress.untried(&shared).is_none() {
-                // The first pass over the bootstrap addresses counts as one failure.
+                // The first pass over the bootstrap addresses counts as one failure, so the backoff starts short.
                 let skipped = progress.tried.len().saturating_sub(1) as u32;
                 let delay = backoff.delay(failures.saturating_sub(skipped), shared.random.next_u64());
                 // Shorten the backoff so that one attempt is made when `bootstrap.connect.timeout.ms` expires.
@@ -122,6 +127,7 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
             }
         };
 
+        // This delay limits the rate of refreshes. A request for one that arrives meanwhile stays pending in `wanted`.
         let next = refresh_delay.after_response(has_changed, idle, &shared.random);
         tokio::time::sleep(if failures == 0 { next } else { config.retry_backoff }).await;
     }
@@ -151,6 +157,7 @@ impl RefreshDelay {
 
 /// The failed attempts since the last response.
 struct Progress {
+    /// Whether the cluster has ever responded.
     has_responded: bool,
     last_response: Instant,
     failed_nodes: BTreeSet<NodeId>,
@@ -243,7 +250,7 @@ fn is_unreachable_error(error: &RequestError) -> bool {
     }
 }
 
-/// Requests metadata from `first`, and from other nodes if `first` does not respond.
+/// Requests metadata from `first`, and also from other nodes if `first` is slow to respond.
 async fn fetch_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<MetadataResponse, RequestError> {
     let request = |broker: Broker| -> Boxed<'a, _> { Box::pin(async move { fetch_from(shared, &broker).await }) };
     shared.hedged(first, request).await
@@ -308,6 +315,7 @@ impl Shared {
         match &mut *self.interest.lock() {
             Interest::All => None,
             Interest::Topics(topics) => {
+                // Each topic has its expiry time. A consumer's topics have none.
                 topics.retain(|_, until| until.is_none_or(|until| until > now));
                 Some(topics.keys().cloned().collect())
             }

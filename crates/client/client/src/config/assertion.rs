@@ -35,7 +35,8 @@ pub(super) fn request(
 }
 
 /// The source of the assertion: a file with a signed one, or else the key and the claims from which the client signs
-/// its own.
+/// its own. A `Field` is a parameter of the token request. It is evaluated for each request, so the files are read
+/// again each time, through `Disk::os()`, the real file system.
 fn assertion(config: &LoginConfig) -> Result<Field, String> {
     if let Some(path) = file("file", &config.assertion_file)? {
         return Ok(Field::JwtFile(Disk::os(), path));
@@ -44,12 +45,14 @@ fn assertion(config: &LoginConfig) -> Result<Field, String> {
     let algorithm = &config.assertion_algorithm;
     let claims =
         [("iss", &config.assertion_issuer), ("sub", &config.assertion_subject), ("aud", &config.assertion_audience)];
-    // Checks a claim's duration against its maximum: one day for the lifetime, and one hour for the backdating.
+    // Checks a claim's duration against the maximum of its key. `exp` is the assertion's lifetime, at most one day.
+    // `nbf` is how long before its creation the assertion is valid, at most one hour.
     let seconds = |claim: &str, value: usize, max: i64| {
         let seconds = i64::try_from(value).ok().filter(|seconds| *seconds <= max);
         seconds.ok_or_else(|| format!("`{PREFIX}.claim.{claim}.seconds` is {value}: it must be at most {max}"))
     };
 
+    // With `has_id`, each assertion gets a random id, the claim `jti`.
     Ok(Field::Assertion(Arc::new(Assertion {
         disk: Disk::os(),
         algorithm: AssertionAlgorithm::parse(algorithm)

@@ -223,7 +223,8 @@ pub(crate) fn without_scheme(address: &str) -> &str {
     address.split_once("://").map_or(address, |(_, address)| address)
 }
 
-/// Every address must be `host:port`.
+/// Checks that every address is `host:port`, after an optional prefix such as `PLAINTEXT://`. `key` is the
+/// configuration key that the error names.
 pub(super) fn check_addresses(key: &str, addresses: &[String]) -> Result<(), ConfigError> {
     for address in addresses {
         let valid = without_scheme(address)

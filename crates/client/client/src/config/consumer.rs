@@ -258,7 +258,9 @@ impl ConsumerConfig {
     /// Validates the configuration.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
-        // A typed configuration does not record which keys were set, so a value other than the default counts as set.
+        // This rejects the keys of the other group protocol. The fields do not record whether they were set, so a value
+        // other than the default counts as set. With the consumer protocol, the classic keys thus have their defaults,
+        // which pass the checks below.
         self.reject_foreign_keys(|key| self.has_changed(key))?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
         if self.heartbeat_interval >= self.session_timeout {

@@ -44,6 +44,7 @@ impl ProcessLogin {
         let servers = config.bootstrap_servers.iter().chain(&admin.bootstrap_controllers);
         let servers = servers.map(|address| super::without_scheme(address).to_owned()).collect();
 
+        // Invalid login options give `None` in both cases below, because no client can log in with them.
         if msk_form(config).is_some() {
             // With an access key in the login module's options, the process's AWS role is not used.
             let has_own_keys = aws::has_own_keys(&options(config).ok()?);
@@ -129,12 +130,14 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
         )
     };
 
-    // Otherwise a program that checks its users' passwords with a client would accept any password.
+    // Kerberos ignores both values. Without this error, a program that checks its users' passwords by connecting with
+    // them would accept any password.
     if config.sasl_username.is_some() || config.sasl_password.is_some() {
         return Err(gssapi_error("a user name or a password is set"));
     }
 
     let modules = modules(config)?;
+    // These are the client's `sasl.kerberos.*` keys, as opposed to the options of a login module.
     let keys = config.login_config();
     let service = keys.kerberos_service_name.as_ref();
     let Some(module) = modules.iter().find(|module| module.class == KERBEROS_LOGIN_MODULE) else {

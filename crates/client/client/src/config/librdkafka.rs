@@ -59,7 +59,8 @@ pub fn with_java_names<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<It
     config::units::all_plain(translate(&pairs))
 }
 
-/// Renames librdkafka's keys and converts their values. Other keys keep their names.
+/// Renames librdkafka's keys and converts their values. Other keys keep their names. A librdkafka key is dropped if
+/// `pairs` also has its Java name.
 fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     let is_given = |key: &str| pairs.iter().any(|(given, _)| *given == key);
     let mut translated = Vec::new();
@@ -73,7 +74,8 @@ fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
             continue;
         }
         translated.push((java.to_owned(), java_value(name, value)));
-        // librdkafka's values are PEM, but the Java client's default store type is JKS.
+        // librdkafka's values are PEM, but the Java client's default store type is JKS. If `pairs` also sets the type,
+        // the result has it twice, and the client uses the later one.
         match name {
             "ssl.ca.location" | "ssl.ca.pem" => translated.push(("ssl.truststore.type".to_owned(), "PEM".to_owned())),
             "ssl.key.pem" => translated.push(("ssl.keystore.type".to_owned(), "PEM".to_owned())),

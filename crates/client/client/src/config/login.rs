@@ -212,6 +212,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     let url = url.ok_or_else(|| {
         format!("`{TOKEN_ENDPOINT_KEY}` is not set: set it to the identity provider's token endpoint")
     })?;
+    // The URL may also name a file that holds the token. `shown` removes a URL's user name and password.
     let location =
         Location::parse(url).map_err(|error| format!("`{TOKEN_ENDPOINT_KEY}` is {}: {error}", shown(url)))?;
 
@@ -223,16 +224,20 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         }
         Location::Web(uri) => uri,
     };
+    // `is_open` is true for a URL whose traffic crosses the network unencrypted.
     if location.is_open() {
         tracing::warn!(from = %location, "the token endpoint is not encrypted, so the client secret and tokens can be intercepted; use https");
     }
 
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
+    // `Endpoint` is the HTTP client for the URL. It takes its TLS settings from the module's options.
     let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(jaas_error);
     // A configuration key takes precedence over the login module's option.
     let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
     let scope = config.sasl_scope.clone().or_else(|| option("scope"));
+    // These are the keys for Kerberos and for assertions, which have no fields of their own in `ClientConfig`.
     let login = config.login_config();
+    // An assertion is a signed JWT that replaces the client secret. `request` returns `None` if the keys select none.
     if let Some(request) = super::assertion::request(&login, client_id.as_deref(), scope.as_deref())? {
         return Ok(Grant::Request(endpoint()?, request));
     }
@@ -248,7 +253,8 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         })
     };
 
-    // The field may exist only to store the `LoginConfig`. `own_text` is `None` in that case.
+    // `ClientConfig` stores `login` inside `sasl_client_secret`, so that field can be `Some` without a secret.
+    // `own_text` is then `None`.
     let secret = config.sasl_client_secret.as_ref().and_then(Secret::own_text).map(str::to_owned);
     let credentials = ClientCredentials {
         id: required(client_id, "client.id", "clientId")?,

@@ -155,8 +155,8 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     for (key, value) in with_java_names(pairs) {
         let key = key.as_str();
         let value = value.trim();
-        // `set` returns false for an unknown key. The handler key of AWS's library gets no warning, because the
-        // mechanism already implies it.
+        // `set` returns false for an unknown key. AWS's Java library requires `sasl.client.callback.handler.class`
+        // to name its handler. That gets no warning, because `sasl.mechanism` already implies the handler.
         if !table.set(key, value)? && !identity::is_aws_handler(key, value) && !KERBEROS_RENEWAL.contains(&key) {
             warnings.push(warning(table, key));
         }
@@ -182,6 +182,8 @@ fn warning(table: &impl Table, key: &str) -> KeyWarning {
 }
 
 /// Declares a table of settings: each row has a Kafka key and the field's name, type and default.
+///
+/// Other keys go to `nested`, which is a field with another table, or to the function `set_in` of the table `further`.
 macro_rules! settings {
     (
         $(#[$doc:meta])*

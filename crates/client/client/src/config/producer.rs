@@ -190,6 +190,7 @@ impl ProducerConfig {
         if self.max_in_flight == 0 {
             return conflict("`max.in.flight.requests.per.connection` must be at least 1");
         }
+        // A record must have the time to wait in its batch, and then for one request.
         if self.delivery_timeout < self.linger + self.client.request_timeout {
             return conflict("`delivery.timeout.ms` must be at least `linger.ms` + `request.timeout.ms`");
         }

@@ -78,7 +78,8 @@ impl ShareConsumerConfig {
     ) -> Result<(ShareConsumerConfig, Vec<KeyWarning>), ConfigError> {
         let mut config = ShareConsumerConfig::default();
         let warnings = fill(&mut config, pairs)?;
-        // The table lacks the keys of consumer groups, so `fill` has reported them as unknown. They become errors here.
+        // `fill` has reported the keys of consumer groups as unknown, because `ShareConsumerConfig` lacks them. They
+        // become errors here.
         for warning in &warnings {
             let KeyWarning::Unknown { key, .. } = warning else { continue };
             let conflict = |remedy: &str| ConfigError::Conflict(format!("a share consumer has no `{key}`: {remedy}"));

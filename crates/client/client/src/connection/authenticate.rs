@@ -31,7 +31,8 @@ pub(super) trait SaslTransport {
 }
 
 /// Authenticates the connection. If the session expires (KIP-368), returns its remaining time, which may be zero.
-/// `exchange` is the mechanism's state machine, which produces the client's tokens and checks the server's.
+/// `versions` has the API versions that the server supports. `exchange` is the mechanism's state machine, which
+/// produces the client's tokens and checks the server's.
 pub(super) async fn authenticate(
     transport: &mut impl SaslTransport,
     versions: &Versions,
@@ -78,6 +79,7 @@ pub(super) async fn authenticate(
         match exchange.next(&response.auth_bytes).await? {
             // The mechanism needs another round trip.
             Some(next) => token = next,
+            // The mechanism has accepted the server's last token, so the client is authenticated.
             None => {
                 // A lifetime of 0 means that the session does not expire.
                 let lifetime = u64::try_from(response.session_lifetime_ms).unwrap_or(0);

@@ -104,6 +104,7 @@ impl Dialer {
             let check = self.failover.as_ref()?;
             let since = Instant::now();
             sleep(LATE_AFTER).await;
+            // This tells the check that a connection attempt is late, not a response on an open connection.
             let is_connected = false;
             check.replaced(since, is_connected).await;
             Some(ConnectFailure::Unreachable(REPLACED.to_owned()))
@@ -184,6 +185,7 @@ impl Dialer {
         let stream = BufferedReads::new(stream);
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
+            // A listener without TLS closes the connection during the handshake.
             Ok(Err(error)) if is_closed(&error) => Err(ConnectFailure::ClosedInTlsHandshake),
             Ok(Err(error)) => Err(tls_failure(&error)),
             Ok(Ok(mut stream)) => {
@@ -259,6 +261,7 @@ async fn negotiate(
     introduction: &ApiVersionsRequest,
     exchange: Option<Exchange>,
 ) -> Result<RawConnection, ConnectFailure> {
+    // `Silent` means that the server has accepted the connection, but has not responded in time.
     let silent = |_| ConnectFailure::Silent(config.request_timeout);
     let first = handshake(&mut stream, &config.client_id, introduction);
     let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
@@ -266,11 +269,14 @@ async fn negotiate(
     // Controller listeners do not support Metadata.
     let is_broker = versions.supported_range(wire::ApiKey::Metadata).is_some();
 
+    // The two errors name the kind of listener that the client has reached by mistake. The lifetime is `None` without
+    // SASL, or if the server does not limit the session (KIP-368).
     let session_lifetime = match (kind, exchange) {
         (ServerKind::Broker, _) if !is_broker => return Err(ConnectFailure::ControllerPort),
         (ServerKind::Controller, _) if is_broker => return Err(ConnectFailure::BrokerPort),
         (_, None) => None,
         (_, Some(exchange)) => {
+            // No task serves the connection yet, so the SASL requests are written directly to the stream.
             let mut transport = DirectTransport::new(&mut stream, &config.client_id);
             timeout(config.request_timeout, authenticate(&mut transport, &versions, exchange))
                 .await
@@ -289,6 +295,7 @@ pub(super) fn tls_failure(error: &io::Error) -> ConnectFailure {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>()) {
         Some(tls::rustls::Error::InvalidMessage(_)) => ConnectFailure::NoTls,
         Some(reason) => ConnectFailure::TlsHandshake(tls::reason(reason)),
+        // The TLS handshake's own EOF is handled in `secure`. Here, the server did not respond to the first request.
         None if error.kind() == io::ErrorKind::UnexpectedEof => ConnectFailure::ClosedAtOnce,
         None => ConnectFailure::Unreachable(error.to_string()),
     }

@@ -36,7 +36,8 @@ impl Login {
                 (plain_token(user, &password.token()), Expected::Nothing)
             }
             (Credential::Token(token), _) => {
-                // A fixed token has no SASL extensions.
+                // This is a fixed OAuth token from `sasl.oauthbearer.token`. `bearer_token` fails only for a malformed
+                // SASL extension, and there are none here.
                 let first = bearer_token(&token.token(), &BTreeMap::new());
                 (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
             }
@@ -56,6 +57,8 @@ impl Login {
                 }
             }
             (Credential::Bearer { tokens, extensions }, _) => {
+                // The client obtains and refreshes these OAuth tokens itself. `is_final` marks an error that a retry
+                // would repeat.
                 let token = tokens.get().await.map_err(|error| match error.is_final {
                     true => ConnectFailure::Authentication(error.to_string()),
                     false => ConnectFailure::NoToken(error.to_string()),
@@ -96,7 +99,7 @@ pub(super) struct Exchange {
     pub(super) first: Bytes,
     expected: Expected,
     msk: Option<Arc<MskLogin>>,
-    /// The secret and its generation, if the application renews the secret after it expires.
+    /// The secret and its generation (the number of renewals), if the application renews it after it expires.
     renewable_secret: Option<(Secret, u64)>,
 }
 

@@ -54,12 +54,14 @@ impl FailoverWatch {
                 return running.as_mut().poll(context);
             }
             ready!(self.timer.as_mut().poll(context));
-            // The timer may have been set for an earlier wait, so compute when this one is late.
+            // The timer may have been set for an earlier wait, so compute when this one is late. `extend` postpones
+            // that to `LATE_AFTER` after the end of the throttle time.
             let late_at = throttle.extend(since + LATE_AFTER, LATE_AFTER);
             if late_at <= Instant::now() {
                 let is_connected = true;
                 self.running = Some(self.check.replaced(since, is_connected));
             } else {
+                // The next iteration polls the timer again, which registers the waker for the new deadline.
                 self.timer.as_mut().reset(late_at);
             }
         }

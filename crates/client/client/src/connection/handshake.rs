@@ -69,7 +69,7 @@ async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
     version: i16,
     correlation: i32,
 ) -> Result<Bytes, ConnectFailure> {
-    // Older versions have no tagged fields.
+    // Older versions have none of the request's fields, so they get an empty request.
     let plain = ApiVersionsRequest::default();
     let request = if version >= FIRST_FLEXIBLE_VERSION { request } else { &plain };
     let encoded = request_frame(correlation, Some(client_id), version, request).and_then(wire::Encoded::into_bytes);
@@ -79,6 +79,7 @@ async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
             ConnectFailure::ClosedAtOnce
         }
         // In TLS 1.3, the server rejects a client certificate only after the client has finished its handshake.
+        // `tls_failure` reports an error that is not from TLS as `Unreachable`.
         _ => tls_failure(&error),
     };
     stream.write_all(&bytes).await.map_err(failed)?;
@@ -100,7 +101,8 @@ async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Result<Byte
         }
     }
 
-    // A TLS record: alert (21) or handshake (22), then the major version 3.
+    // A TLS record starts with its type, alert (21) or handshake (22), and the major version 3. So the listener expects
+    // TLS, which this connection does not use.
     if matches!(prefix, [21 | 22, 3, ..]) {
         return Ok(Err(ConnectFailure::Tls));
     }

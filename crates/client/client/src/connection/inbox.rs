@@ -68,7 +68,8 @@ impl Inbox {
             return;
         }
 
-        // If no frame was split off, the buffer can grow in place.
+        // Splitting off a frame lowers the capacity. If none was split off, nothing shares the allocation, and it can
+        // simply grow.
         if self.buffer.capacity() == self.full_capacity {
             self.buffer.reserve(growth);
         } else {

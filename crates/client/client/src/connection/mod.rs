@@ -107,12 +107,14 @@ struct Shared {
     in_flight: Arc<AtomicUsize>,
     /// The broker's throttle time, by which the task extends the request deadlines.
     throttle: Arc<Throttle>,
+    /// Tells the task to free the buffer of each large response, instead of reusing it.
     frees_buffers: Arc<AtomicBool>,
 }
 
 impl Connection {
-    /// Spawns the task that owns `stream`, and returns the handle for it. `renewal` re-authenticates an expiring SASL
-    /// session, and `failover` detects that the cluster has replaced a silent server.
+    /// Spawns the task that owns `stream`, and returns the handle for it. The ApiVersions handshake and any SASL
+    /// exchange are already complete. `renewal` is set if the SASL session expires, and re-authenticates it. `failover`
+    /// lets the task close the connection early if the server is silent and other nodes have taken over from it.
     fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         stream: S,
         peer: Peer,
@@ -125,6 +127,8 @@ impl Connection {
         let (commands, received) = mpsc::channel(QUEUE_CAPACITY);
         let in_flight = Arc::new(AtomicUsize::new(0));
         let throttle = Arc::new(Throttle::new());
+        // If `has_sasl` is false and the server closes the connection before its first response, the task's error
+        // hints that the listener may require SASL.
         let limits = Limits {
             idle: config.connections_max_idle,
             renewal,
@@ -143,7 +147,8 @@ impl Connection {
             client_id: config.client_id.clone(),
             request_timeout: config.request_timeout,
             commands,
-            // The handshake used ids 0 and 1. SASL's ids can be reused, because its responses have all arrived.
+            // ApiVersions uses id 0, and id 1 for a retry in an older version. SASL's ids can be reused, because
+            // its responses have all arrived.
             next_correlation: AtomicI32::new(2),
             in_flight,
             throttle,

@@ -106,7 +106,8 @@ impl Renewal {
     /// Drives the renewal and returns the next event. `last_use` is when the last request was sent.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, last_use: Instant) -> Poll<Event> {
         let Some(work) = &mut self.work else {
-            // `precedes_request` starts a lazy renewal.
+            // The connection's task starts a lazy renewal through `precedes_request` before it sends a request, so no
+            // timer needs to wake it.
             if self.is_lazy {
                 return Poll::Pending;
             }
@@ -143,6 +144,7 @@ impl Renewal {
                 work.has_begun = true;
                 Poll::Ready(Event::Send(command))
             }
+            // The exchange has no request to send. Its poll above has registered the waker.
             _ => Poll::Pending,
         }
     }

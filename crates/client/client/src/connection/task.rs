@@ -93,7 +93,7 @@ pub(super) struct Task<S> {
     may_need_sasl: bool,
     /// Detects that the server is silent and that the cluster has replaced it.
     failover_watch: Option<FailoverWatch>,
-    /// The client's traffic counters. They count this connection as open until the task is dropped.
+    /// Wraps the client's traffic counters. They count this connection as open until the task is dropped.
     open: OpenConnection,
 }
 
@@ -170,8 +170,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         let mut is_queue_open = true;
         loop {
             let mut progress = false;
-            // During a SASL exchange, ordinary requests stay in the queue.
+            // A renewal is a SASL re-authentication (KIP-368). During its exchange, ordinary requests stay in the
+            // queue.
             while is_queue_open && self.waiting.len() < MAX_IN_FLIGHT && !self.is_renewing() {
+                // This request was deferred below, and the renewal that it waited for has ended.
                 if let Some(command) = self.deferred.take() {
                     self.begin(command);
                     progress = true;
@@ -179,7 +181,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 }
                 match self.commands.poll_recv(context) {
                     Poll::Ready(Some(command)) => {
-                        // This request has triggered a re-authentication, and is sent after it.
+                        // `precedes_request` starts a re-authentication that is due. The request is then sent after it.
                         if self.renewal.as_mut().is_some_and(Renewal::precedes_request) {
                             self.deferred = Some(command);
                         } else {
@@ -195,12 +197,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
             progress |= self.renew(context);
             match self.outbox.poll_flush(&mut self.stream, context) {
-                // A request without a response succeeds once it is written. Its caller gets an empty frame.
+                // The whole outbox is written. A request that expects no response (Produce with `acks=0`) has then
+                // succeeded, and its caller gets an empty frame.
                 Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.target.send(Ok(Bytes::new()))),
                 Poll::Ready(Err(error)) => return Poll::Ready(CloseReason::Broken(error.to_string())),
                 Poll::Pending => {}
             }
 
+            // No further request can arrive, and none is outstanding.
             if !is_queue_open && self.waiting.is_empty() && self.unsent.is_empty() {
                 return Poll::Ready(CloseReason::Unused);
             }
@@ -217,6 +221,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 progress = true;
             }
 
+            // Nothing more can be done until the task is woken. `poll_silence` returns `Pending`, unless the connection
+            // is to be abandoned.
             if !progress {
                 return self.poll_silence(context);
             }
@@ -231,6 +237,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             failover_watch.end();
             return Poll::Pending;
         }
+        // The time during which the connection is throttled does not count as silence.
         failover_watch.poll_replaced(context, &self.throttle).map(|()| CloseReason::Replaced)
     }
 
@@ -241,6 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     /// Drives re-authentication. Returns true if it made progress.
     fn renew(&mut self, context: &mut Context<'_>) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
+        // The renewal retires a connection on which no request was sent during the whole session.
         let Poll::Ready(event) = renewal.poll(context, self.last_use) else { return false };
         match event {
             Event::Send(command) => self.begin(command),

@@ -29,6 +29,7 @@ pub struct Features {
 impl Versions {
     pub(crate) fn new(response: &ApiVersionsResponse) -> Versions {
         let apis = response.api_keys.iter().map(|row: &Row| (row.api_key, (row.min_version, row.max_version)));
+        // The response has a minimum and a maximum for each finalized feature. The maximum is the level in force.
         let features = Features {
             finalized: response
                 .finalized_features

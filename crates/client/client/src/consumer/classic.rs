@@ -46,8 +46,8 @@ impl ClassicTask {
         let config = &membership.config;
         // `max.poll.interval.ms` is the rebalance timeout, because the consumer rejoins only during a poll.
         let mut member = membership.link().classic_member("consumer", config.session_timeout, config.max_poll_interval);
-        // The committer shares the member id and generation. The task sends no heartbeat during a join, so one
-        // connection is enough.
+        // The offset committer shares the member id and generation. The task sends no heartbeat during a join, so
+        // heartbeats can use the same connection as JoinGroup, which is that of `Purpose::Coordination`.
         member.identity = membership.shared.member.clone();
         member.heartbeats = Purpose::Coordination;
         let no_generation = -1;
@@ -110,8 +110,8 @@ impl ClassicTask {
     async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<LoopExit> {
         // Every heartbeat reports a rebalance until the member rejoins, but the consumer is notified only once.
         let mut has_notified_rebalance = false;
-        // Send the first heartbeat at once: a coordinator that delays its response can then report a rebalance
-        // immediately.
+        // The first heartbeat is sent at once. A Vltava coordinator can delay its response until a rebalance begins,
+        // and so reports that without waiting for the next heartbeat.
         let mut next = Instant::now();
 
         loop {
@@ -142,6 +142,7 @@ impl ClassicTask {
                         self.membership.notify(Notice::Rebalance);
                     }
                 }
+                // The code is UNKNOWN_MEMBER_ID or ILLEGAL_GENERATION, so other members may have the partitions.
                 Err(MemberError::Lost(code)) => {
                     // The heartbeat has already cleared the member id if the coordinator does not know it.
                     let reset_id = false;
@@ -149,7 +150,8 @@ impl ClassicTask {
                     self.membership.notify(Notice::Lost(code.to_string()));
                     return Some(LoopExit::Left);
                 }
-                // Another instance has taken over the static id, or an ACL is missing. Joining again would not help.
+                // Another instance has taken over the static id, or an ACL is missing. Joining again would not help, so
+                // `Failed` makes each poll return the error until the next subscription.
                 Err(MemberError::Rejected(
                     code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed),
                 )) => {
@@ -158,9 +160,10 @@ impl ClassicTask {
                     self.membership.notify(Notice::Failed(self.membership.group_error(code, None)));
                     return Some(LoopExit::Left);
                 }
-                // The coordinator has moved, is loading or is unreachable. Rediscover it and retry soon.
+                // Any other error is retried soon. Usually the coordinator has moved, is loading or is unreachable.
                 Err(error) => {
-                    // After a retriable error, the member has already discarded the coordinator if that was needed.
+                    // After a retriable error, `heartbeat` has already discarded the cached coordinator if that was
+                    // needed. After any other rejection, it is discarded here and looked up again.
                     if matches!(error, MemberError::Rejected(_)) {
                         self.membership.invalidate_coordinator();
                     }
@@ -201,6 +204,7 @@ impl ClassicTask {
         self.membership.cluster.want_topics(topics, Some(self.membership.cluster.config().metadata_max_age * 2));
         let mut metadata = self.membership.cluster.known_metadata(deadline).await?;
         if topics.iter().any(|topic| metadata.topic(topic).is_none()) {
+            // This requests a refresh, and waits for metadata that is newer than this version.
             metadata = self.membership.cluster.metadata_after(metadata.version, deadline).await?;
         }
 

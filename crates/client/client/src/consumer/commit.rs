@@ -33,7 +33,7 @@ pub(super) type TopicIds = BTreeMap<TopicPartition, Uuid>;
 #[derive(Clone, Debug)]
 pub(super) struct Committer {
     pub(super) cluster: Cluster,
-    /// The member's current id and generation.
+    /// The member's current id and generation. The generation is negative while the consumer is not a member.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
     /// How often the membership has ended. It is counted only in the consumer protocol.
     pub(super) ended_memberships: Arc<AtomicI32>,
@@ -110,7 +110,8 @@ impl Committer {
         // `offsets` does not change, so the condition only skips an empty commit.
         while !offsets.is_empty() {
             // A member that has rejoined may have other partitions now, and must not overwrite the new owners' offsets.
-            // A consumer that has never been a member has no partitions to lose, so its commit is not checked.
+            // A consumer that was not a member has no partitions to lose, so its commit is not checked. In the consumer
+            // protocol, that holds only if it has never been one.
             let was_member = ownership_epoch.is_some() || self.ended_memberships.load(Ordering::SeqCst) > 0;
             if was_member && self.ownership_epoch() != ownership_epoch {
                 // The error is the one that a coordinator returns to an outdated member in each protocol.
@@ -249,8 +250,7 @@ impl Committer {
         let member = self.member.lock().clone();
         let group = &member.group_id;
         let connection = self.coordinator(group, deadline).await?;
-        // In the consumer protocol, the coordinator requires the member's current epoch, because other members' commits
-        // may still change the offsets.
+        // In the consumer protocol, a member sends its id and epoch, and the coordinator rejects a stale epoch.
         let as_member = self.protocol == GroupProtocol::Consumer && member.generation_id >= 0;
         let exchange = async {
             let version = connection.version::<OffsetFetchRequest>(LAST_VERSION_WITH_TOPIC_NAMES)?;
@@ -333,7 +333,7 @@ fn fetch_request(
     }
 }
 
-/// Returns all error codes of a response, and its offsets.
+/// Returns all error codes of a response, including NONE, and the committed offsets of the partitions without an error.
 fn read_offsets(response: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
     let mut codes = vec![ErrorCode::from_code(response.error_code)];
     let mut offsets = Offsets::new();

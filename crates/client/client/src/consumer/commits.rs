@@ -38,9 +38,10 @@ impl Commits {
         Commits(sender)
     }
 
-    /// Queues a commit. `ownership_epoch` is the current value of `Committer::ownership_epoch`.
-    /// That number changes when the member may have lost its partitions, and the commit then fails. `ids` has the id of
-    /// the topic that each offset belongs to.
+    /// Queues a commit. `ownership_epoch` is the current value of `Committer::ownership_epoch`, which is `None` if the
+    /// consumer is not a member of the group. That number changes when the member may have lost its partitions, and the
+    /// commit then fails. `ids` has the topic id for each offset, if known, because newer versions of OffsetCommit
+    /// identify topics by id. `timeout` starts when the commit leaves the queue.
     pub(super) fn push(
         &self,
         offsets: Offsets,

@@ -105,6 +105,7 @@ impl ConsumerError {
             ConsumerError::Partition { code, .. }
             | ConsumerError::Topic { code, .. }
             | ConsumerError::Group { code, .. } => Some(*code),
+            // Kafka has no code for a truncation, which the client detects itself. It has the same remedy, a seek.
             ConsumerError::OffsetOutOfRange { .. } | ConsumerError::Truncated { .. } => {
                 Some(ErrorCode::OffsetOutOfRange)
             }

@@ -35,7 +35,8 @@ pub(crate) struct Fetched {
     pub(crate) decompression_limit: Option<DecompressionLimit>,
     /// A record with more headers is an error.
     pub(crate) max_headers: i32,
-    /// The end offset of a batch that has a valid header but unreadable records.
+    /// The end offset of a batch that has a valid header but unreadable records. A reader that skips errors can
+    /// continue there.
     pub(crate) failed_batch_end: Option<Offset>,
     /// The tag and the size of the response. Its partitions share one buffer.
     /// The tag identifies the response, so that the consumer counts its memory only once.
@@ -91,7 +92,7 @@ impl Fetched {
         self.leader_epoch
     }
 
-    /// The next record; `None` at the end.
+    /// The next record; `None` at the end. After an error, the unread records and batches are dropped.
     pub(crate) fn next(&mut self) -> Option<Result<ConsumerRecord, ConsumerError>> {
         loop {
             let Some((records, epoch)) = &mut self.current else {
@@ -146,6 +147,7 @@ impl Fetched {
     /// An error is the reason why the batch is corrupt.
     fn next_batch(&mut self) -> Result<bool, String> {
         while !self.rest.is_empty() {
+            // Unlike `parse`, `parse_stored` also accepts the record formats 0 and 1.
             let view = match BatchView::parse_stored(&self.rest) {
                 Ok(view) => view,
                 // Brokers truncate the last batch at the fetch size limit.

@@ -91,6 +91,7 @@ impl Drop for Fetcher {
             let (Some(connection), Some(close_request)) = (&broker.connection, broker.session.close_request()) else {
                 continue;
             };
+            // `version` is the highest one that both sides support, up to the given limit.
             let Ok(version) = connection.version::<FetchRequest>(i16::MAX) else { continue };
             // Nothing reads the response, so the broker need not wait for records.
             let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, close_request, version) };
@@ -166,11 +167,15 @@ impl Fetcher {
             }
 
             let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
+            // This stores the topic id, and returns true if it differs from the stored one. It returns false if the
+            // cluster id has changed too, because that topic may be a mirror with the same offsets.
             let is_recreated = state.observe_topic(metadata.cluster_id.as_ref(), topic_id);
             // The new topic may have passed the old offset already, and then no OFFSET_OUT_OF_RANGE causes a reset.
+            // With another reset policy, the consumer keeps its offset.
             if is_recreated && matches!(self.config.offset_reset, OffsetReset::Earliest) {
                 tracing::warn!(%partition, offset, "the topic was recreated; reading it from its start");
                 state.position = Position::ToReset(OffsetSpec::Earliest);
+                // The next call must not be skipped, because the position has changed.
                 self.due = true;
                 continue;
             }
@@ -183,17 +188,20 @@ impl Fetcher {
                     "the position in {partition} is from a later epoch than the leader's {leader_epoch}; if it is from \
                      an earlier topic with this name, reset the group's offsets"
                 );
-                // `ahead` logs a warning if this lasts. The refresh goes to a random broker, which may know more.
+                // `ahead` logs a warning if this lasts. `refresh_stale` requests the metadata from a random broker
+                // instead of the usual one, which has returned the outdated leader.
                 state.ahead.failed("fetch", &cause);
                 self.cluster.refresh_stale();
                 continue;
             }
             state.ahead.succeeded();
 
-            // The leader is newer than the last record that was read. Only one validation runs at a time.
+            // `epoch` is that of the last record that was read. It is returned if the leader is newer and has not been
+            // validated yet. The partition is not fetched meanwhile, and has only one validation at a time.
             if let Some(epoch) = state.epoch_to_validate(leader_epoch) {
                 if !std::mem::replace(&mut state.is_validating, true) {
                     let partition = partition.clone();
+                    // A seek or a new assignment changes the serial number, which shows that a result is outdated.
                     let serial = state.serial;
                     validations.push(Validation { partition, serial, epoch, leader, leader_epoch });
                 }
@@ -202,6 +210,7 @@ impl Fetcher {
 
             state.preferred = state.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
             let node = state.preferred.map_or(leader, |(node, _)| node);
+            // Both end offsets are from the last response. The last stable offset is preferred if it is known.
             if state.last_stable.or(state.high_watermark).is_some_and(|end| end > offset) {
                 lagging.insert(node);
             }
@@ -220,7 +229,8 @@ impl Fetcher {
             broker.auth_failures.take_if(|_| !wanted.contains_key(node));
         }
 
-        // With many lagging partitions, responses would otherwise arrive faster than polls empty them.
+        // While `fetch.max.bytes` are buffered, a lagging broker gets no early fetch. With many lagging partitions,
+        // responses would otherwise arrive faster than polls empty them.
         let is_full = self.ready.iter().map(Fetched::unread_bytes).sum::<usize>() >= self.config.fetch_max_bytes;
         for (node, wanted) in wanted {
             // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would

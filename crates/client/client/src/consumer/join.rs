@@ -20,7 +20,8 @@ use crate::long_wait::LongWait;
 const MALFORMED: MemberError = MemberError::Rejected(ErrorCode::InconsistentGroupProtocol);
 
 impl ClassicTask {
-    /// Joins the group, retrying as needed. Returns false if the coordinator rejects this member.
+    /// Joins the group with the topics and the owned partitions in `spec`, retrying as needed. Returns false after an
+    /// error that a retry cannot cure. Each outcome reaches the consumer as a `Notice`, at its next poll.
     pub(super) async fn join(&mut self, mut spec: JoinSpec) -> bool {
         let mut failures = 0;
         // Logs a warning once the attempts have failed for a long time.
@@ -34,8 +35,10 @@ impl ClassicTask {
                 }
                 // Another rebalance has begun, or the member has just received its id. It joins again at once.
                 Err(MemberError::Rebalance) => {}
+                // The member has lost its membership, and joins again without the partitions that it owned.
                 Err(MemberError::Lost(code)) => {
-                    // The member has already cleared its id if the coordinator does not know it.
+                    // This clears the member's generation and its last assignment. The member has already cleared its
+                    // id if the coordinator does not know it.
                     let reset_id = false;
                     self.reset_membership(reset_id);
                     if !std::mem::take(&mut spec.owned).is_empty() {
@@ -125,6 +128,7 @@ impl ClassicTask {
         let topics: BTreeSet<&str> =
             members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect();
         let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
+        // `counts` returns the number of partitions of each topic, and omits the topics that have an error.
         let counts = self.counts(&topics).await.map_err(CoordinatorError::Request)?;
         // A static leader that has restarted must keep the existing assignment (KIP-814), but still watches the topics.
         let assigned = if joined.skip_assignment { Default::default() } else { strategy.assign(&members, &counts) };

@@ -127,11 +127,14 @@ impl Consumer {
     /// Sets the positions from a lookup of the committed offsets. After an error, the lookup is repeated following a
     /// backoff.
     pub(super) fn handle_committed_offsets(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
+        // The argument 1 selects the initial backoff. The delay of these retries does not grow.
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         // An error is reported only if some partition still needed the result.
         let mut failed = false;
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
+            // A partition that the application has sought or that was assigned again since the request keeps its new
+            // state.
             if state.serial != *serial || state.position != Position::LookingUp {
                 continue;
             }
@@ -139,6 +142,7 @@ impl Consumer {
                 Ok(offsets) => match offsets.get(partition) {
                     Some(committed) => {
                         let offset = committed.offset;
+                        // The leader epoch is that of the record before the offset, if the commit has included it.
                         let epoch = committed.leader_epoch;
                         state.position = Position::At { offset, epoch };
                         // An automatic commit need not write this offset again.
@@ -147,6 +151,7 @@ impl Consumer {
                     None => self.reset(partition),
                 },
                 Err(_) => {
+                    // `look_up` starts another lookup for an unknown position once `not_before` has passed.
                     state.position = Position::Unknown;
                     state.not_before = Some(retry_at);
                     failed = true;
@@ -154,7 +159,7 @@ impl Consumer {
             }
         }
 
-        // A timeout is retried without being reported.
+        // The application receives any error except a timeout, which is only retried.
         if let Err(error) = outcome
             && failed
             && !matches!(error, CommitError::TimedOut { .. })
@@ -179,6 +184,7 @@ impl Consumer {
 
             match outcomes.remove(partition) {
                 Some(Ok(ListedOffset { offset: Some(offset), leader_epoch, .. })) => {
+                    // Besides setting the position, this counts the offsets that the reset skips.
                     state.reset_to(offset, leader_epoch);
                 }
                 // No record is that recent, so start at the end of the log.

@@ -66,7 +66,8 @@ pub(super) enum Notice {
 pub(super) struct Shared {
     /// The member's id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
-    /// The number of times that the membership has ended. Consumer protocol only.
+    /// How often the membership has ended. A change fails the commits that were queued before it. Consumer protocol
+    /// only.
     pub(super) ended_memberships: Arc<AtomicI32>,
     /// When the last poll ended.
     last_poll: Mutex<Instant>,

@@ -23,6 +23,7 @@ impl Consumer {
 
     /// Waits for the response to a fetch in flight and buffers it, without starting another. Returns false at once if
     /// no fetch is in flight. It is cancel safe.
+    /// Unlike a poll, it returns as soon as a response is buffered, so that the caller can account for its memory.
     pub async fn receive_fetch(&mut self) -> bool {
         if !self.fetcher.is_fetching() {
             return false;
@@ -30,7 +31,9 @@ impl Consumer {
         // The fetcher holds a sender, so the channel stays open.
         // The tag identifies the request that the response belongs to.
         let Some((tag, outcome)) = self.responses.recv().await else { return false };
+        // The fetcher buffers the records, and updates the fetch state of each partition in `states`.
         let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
+        // These errors wait until the application polls.
         for error in errors {
             self.pending_errors.add(error);
         }

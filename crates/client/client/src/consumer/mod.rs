@@ -148,6 +148,7 @@ enum Subscribed {
 /// ```
 pub struct Consumer {
     config: Arc<ConsumerConfig>,
+    /// The connections to the brokers and the cached metadata. Its clones share both.
     cluster: Cluster,
     admin: Admin,
     group: Option<Group>,
@@ -175,7 +176,7 @@ pub struct Consumer {
     /// The last serial number issued. Each seek, assigned partition and revocation gets a new one, by which the results
     /// of earlier requests are recognized as stale.
     serial: u64,
-    /// The version of the metadata that the subscription was last checked against.
+    /// The version of the metadata that the subscription was last checked against. 0 forces a check.
     metadata_seen: u64,
     next_auto_commit: Instant,
     is_auto_commit_pending: bool,
@@ -235,6 +236,8 @@ impl Consumer {
 
         let (response_sender, responses) = mpsc::unbounded_channel();
         let (sender, events) = mpsc::unbounded_channel();
+        // With `group.id`, this starts the group's background tasks. The member joins only when the consumer
+        // subscribes.
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));
         // At most one notification is queued, however often the metadata changes between polls.
         let (changed, metadata_changed) = mpsc::channel(1);
@@ -343,11 +346,13 @@ impl Consumer {
         self.fetcher.due = true;
         // A partition that stays assigned keeps its position.
         self.states.retain(|partition, _| partitions.contains(partition));
+        // The client keeps the metadata of these topics. `None` means that a topic never expires from that set.
         let topics = partitions.iter().map(|partition| (partition.topic.clone(), None)).collect();
         self.cluster.set_interest(Interest::Topics(topics));
         for partition in partitions {
             self.serial += 1;
             let serial = self.serial;
+            // For an `Unknown` position, a poll looks up the committed offset.
             self.states.entry(partition).or_insert_with(|| PartitionState::new(Position::Unknown, serial));
         }
         Ok(())
@@ -363,7 +368,8 @@ impl Consumer {
         self.subscribed = Subscribed::Nothing;
         if was_member {
             self.leave_group().await;
-            // Discard the queued group notices: they belong to the membership that has just ended.
+            // Discard the queued group notices: they belong to the membership that has just ended. `handle_event` moves
+            // them from `events` to `notices`, and applies the other events.
             while let Ok(event) = self.events.try_recv() {
                 self.handle_event(event);
             }

@@ -79,6 +79,7 @@ impl Consumer {
             match self.partition_state(partition).map(|state| state.offset()) {
                 Err(error) => Poll::Ready(Err(error)),
                 Ok(Some(offset)) => Poll::Ready(Ok(offset)),
+                // A queued error of any assigned partition ends the wait, not only one of this partition.
                 Ok(None) => self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error))),
             }
         });
@@ -201,20 +202,22 @@ impl Consumer {
         self.commit(self.positions())
     }
 
-    /// Queues a commit behind the earlier ones.
+    /// Queues a commit behind the earlier ones. This fails at once if too many commits are pending.
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
         // The epoch changes whenever the member may have lost its partitions, and the queued commit then fails. It is
         // `None` if the consumer is not a member.
         let ownership_epoch = group.committer.ownership_epoch();
-        // An empty group accepts commits from any client, so a former member could overwrite the later offsets that
-        // other members have committed.
+        // A subscribed consumer that is not a member must not commit. An empty group accepts commits from any client,
+        // so a former member could overwrite the later offsets that other members have committed. A commit without
+        // offsets sends no request, so it can succeed.
         if ownership_epoch.is_none() && self.is_subscribed() && !offsets.is_empty() {
             return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
         }
 
         // Prefer the id of the topic that the records were read from, so that the offset cannot apply to a recreated
-        // topic with the same name. Otherwise use the id in the metadata, if there is one.
+        // topic with the same name. `topic_id_in` has none before the first fetch, or if that fetch was from another
+        // cluster. Then use the id in the metadata, if there is one.
         let metadata = self.cluster.metadata();
         let ids = offsets.keys().filter_map(|partition| {
             let fetched_id =

@@ -39,6 +39,7 @@ impl PendingErrors {
     }
 
     /// Takes the next error, skipping those of partitions that are no longer assigned.
+    /// Errors without a partition come first, and a skipped error is discarded.
     pub(super) fn take(&mut self, is_assigned: impl Fn(&TopicPartition) -> bool) -> Option<ConsumerError> {
         if let Some(error) = self.others.pop_front() {
             return Some(error);

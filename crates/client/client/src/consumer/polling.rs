@@ -51,8 +51,8 @@ impl Consumer {
             return Poll::Ready(Err(ConsumerError::WrongUse(text.to_owned())));
         }
 
-        // Fast path for streams: return buffered records without running the whole loop. Pending events disable it, so
-        // that a rebalance is not delayed.
+        // Fast path for streams: return buffered records without running the whole loop. Pending events and notices,
+        // which are the queued changes of the group's assignment, disable it, so that a rebalance is not delayed.
         let nothing_new = self.events.is_empty() && self.notices.is_empty();
         // The whole loop also runs after every `max.poll.records` records, as it would for `poll`.
         if nothing_new && self.returned_records < self.config.max_poll_records {
@@ -87,7 +87,7 @@ impl Consumer {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes the next error to report to the application.
+    /// Takes the next error to report to the application. It skips those of partitions that are not assigned.
     pub(super) fn next_error(&mut self) -> Option<ConsumerError> {
         self.pending_errors.take(|partition| self.states.contains_key(partition))
     }
@@ -105,12 +105,16 @@ impl Consumer {
         while records.len() < max_records {
             let Some(fetched) = self.fetcher.ready.get_mut(index) else { break };
             let state = self.states.get_mut(&fetched.partition);
+            // An entry is usable only if it continues at the partition's position. Its `next_offset` is the offset
+            // after the last record that it has returned or skipped.
             let Some(state) = state.filter(|state| state.offset() == Some(fetched.next_offset())) else {
-                // The partition was revoked or a seek moved its position since the fetch.
+                // The partition was revoked or a seek moved its position since the fetch. Setting `due` makes the
+                // fetcher check again which partitions to fetch.
                 self.fetcher.ready.remove(index);
                 self.fetcher.due = true;
                 continue;
             };
+            // The offsets of a partition that is being revoked are being committed, so its position must not advance.
             if state.paused || self.phase.is_revoking(&fetched.partition) {
                 index += 1;
                 continue;

@@ -54,7 +54,7 @@ pub(super) struct PartitionState {
     cluster_id: Option<Arc<str>>,
     /// Whether the position is being validated against a newer leader.
     pub(super) is_validating: bool,
-    /// How long the position has been ahead of the leader's epoch.
+    /// Tracks how long the position has been ahead of the leader's epoch, and logs a long wait.
     pub(super) ahead: LongWait,
     /// The end of the retry backoff.
     pub(super) not_before: Option<Instant>,

@@ -73,6 +73,7 @@ impl Consumer {
         }
 
         let wanted = self.subscription();
+        // `states` has the position and the fetch state of each assigned partition.
         let partitions = self.states.keys();
         // An eager member revokes everything. A cooperative one revokes only the topics that it no longer subscribes
         // to.
@@ -82,7 +83,7 @@ impl Consumer {
     }
 
     /// Starts a revocation: calls the listener and commits the offsets. `next_step` runs when the commit has finished,
-    /// or at once if there is nothing to commit.
+    /// or at once if there is nothing to commit. A listener that defers the revocation decides itself when it runs.
     fn revoke(&mut self, partitions: BTreeSet<TopicPartition>, next_step: NextStep) {
         let offsets = self.offsets_to_commit(&partitions);
         self.serial += 1;
@@ -124,6 +125,7 @@ impl Consumer {
         }
         let mut offsets = if self.auto_commits() { self.uncommitted() } else { Offsets::new() };
         offsets.retain(|partition, _| partitions.contains(partition));
+        // The listener gets the next offset of each revoked partition whose position is known.
         let positions = self.states.iter().filter_map(|(partition, state)| {
             Some((partition.clone(), state.offset()?)).filter(|(partition, _)| partitions.contains(partition))
         });
@@ -166,6 +168,7 @@ impl Consumer {
     /// Sends the subscription to the membership task. `owned` lists the partitions that the member keeps during a
     /// classic rebalance.
     fn request_join(&self, owned: Vec<TopicPartition>) {
+        // `for_coordinator` is the pattern's text, if the coordinator may resolve it.
         let pattern = match &self.subscribed {
             Subscribed::Pattern { for_coordinator, .. } => for_coordinator.clone(),
             _ => None,
@@ -188,12 +191,13 @@ impl Consumer {
     /// `number` identifies the assignment in its acknowledgement.
     fn apply_assignment(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, has_revoked: bool) {
         self.phase = Phase::Stable;
+        // This tells the fetcher that something has changed since it last planned its requests.
         self.fetcher.due = true;
         let added: Vec<TopicPartition> =
             assigned.into_iter().filter(|partition| !self.states.contains_key(partition)).collect();
         for partition in &added {
             // A new serial number makes the consumer ignore late responses from an earlier assignment of this
-            // partition.
+            // partition. `Position::Unknown` makes it look up the committed offset.
             self.serial += 1;
             self.states.insert(partition.clone(), PartitionState::new(Position::Unknown, self.serial));
         }
@@ -247,6 +251,7 @@ impl Consumer {
             }
             Notice::Failed(error) => {
                 self.drop_lost_partitions();
+                // Every poll returns this fatal error until the next subscription.
                 self.failed = Some(error);
             }
         }
@@ -263,7 +268,8 @@ impl Consumer {
         }
     }
 
-    /// Handles a metadata change: new pattern matches, topic errors and changed partition counts.
+    /// Handles a metadata change: new pattern matches, topic errors and changed partition counts. Each poll calls it,
+    /// and it does nothing unless the metadata has changed since the last call.
     pub(super) fn watch_topics(&mut self) {
         let metadata = self.cluster.metadata();
         if metadata.version == self.metadata_seen {
@@ -277,12 +283,15 @@ impl Consumer {
                 topic.error.is_none() && regex.is_match(name) && !(excluded && topic.is_internal)
             });
             let matching: BTreeSet<String> = matching.map(|(name, _)| (**name).to_owned()).collect();
+            // `matched` is `None` until the pattern is first matched against metadata, so that always starts a
+            // rebalance.
             if matched.as_ref() != Some(&matching) {
                 *matched = Some(matching);
                 return self.rebalance();
             }
         }
 
+        // An error that a later refresh will not clear, such as a missing ACL, is queued for a poll to return.
         if let Subscribed::Topics(topics) = &self.subscribed {
             for topic in topics {
                 let error = metadata.topic(topic).map(|info| info.error);
@@ -292,11 +301,12 @@ impl Consumer {
             }
         }
 
-        // On the leader of a classic group, these are the partition counts that the assignment was computed from.
+        // On the leader of a classic group, these are the partition counts that the assignment was computed from. Other
+        // members have `None`. New partitions get an owner only if the leader starts a rebalance.
         let leader_counts = self.group.as_ref().and_then(|group| group.shared.leader_counts.lock().clone());
         let changed = leader_counts.is_some_and(|leader_counts| {
-            // Keep the other members' topics in the metadata while this member is the leader.
-            // Twice the maximum age outlasts the next periodic refresh, after which this call is repeated.
+            // This keeps the other members' topics in the metadata requests for the given time. Twice the maximum age
+            // outlasts the next periodic refresh, after which this call is repeated.
             self.cluster.want_topics(leader_counts.keys(), Some(self.cluster.config().metadata_max_age * 2));
             leader_counts.iter().any(|(topic, count)| {
                 let info = metadata.topic(topic).filter(|info| info.error.is_none());

@@ -121,7 +121,8 @@ impl Reconciler {
         }
     }
 
-    /// Sends heartbeats until the member leaves or is removed. Returns `None` if the consumer was dropped.
+    /// Sends heartbeats until the member leaves or is removed. Returns `None` if a channel has closed, which means that
+    /// the consumer was dropped.
     async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<()> {
         let mut metadata = self.membership.cluster.metadata_changes();
         let mut heartbeat: Option<Boxed<'static, Heartbeat>> = None;
@@ -129,8 +130,9 @@ impl Reconciler {
 
         loop {
             tokio::select! {
-                // The order matters: a heartbeat is sent before the request that completes it, and queued commands
-                // share one heartbeat.
+                // The order matters. A new heartbeat is polled first, so it is sent before the request of
+                // `complete_delayed_heartbeat`. Commands come before the timer, so that queued ones share one
+                // heartbeat.
                 biased;
                 completed = wait_for_heartbeat(&mut heartbeat) => {
                     heartbeat = None;
@@ -198,6 +200,7 @@ impl Reconciler {
         let broker = node.and_then(|node| cluster.broker(node, Purpose::Coordination).ok());
         let Some(connection) = broker.and_then(|broker| broker.ready()) else { return };
         let Ok(version) = connection.version::<ApiVersionsRequest>(i16::MAX) else { return };
+        // The response does not matter, so its receiver is dropped at once.
         let (ignored, _) = oneshot::channel();
         let timeout = cluster.config().request_timeout;
         // If this cannot be sent, the heartbeat fails too.
@@ -241,7 +244,8 @@ impl Reconciler {
         }
     }
 
-    /// Schedules a retry. The coordinator's view is unknown, so the next heartbeat sends the full state.
+    /// Returns the time of the retry, and drops the cached coordinator, so that the retry looks it up again. The
+    /// coordinator's view is unknown, so the next heartbeat sends the full state.
     fn schedule_retry(&mut self, cause: &dyn std::fmt::Display) -> Instant {
         self.wait.failed("send heartbeats to the group", &format_args!("{}: {cause}", self.membership.group));
         self.known = None;
@@ -338,6 +342,7 @@ impl Reconciler {
     /// Leaves the group. A static member keeps its partitions until its session expires (KIP-345).
     async fn leave(&mut self) {
         let member = self.membership.member();
+        // Without a member id, the request could not name the member.
         if member.member_id.is_empty() {
             return;
         }

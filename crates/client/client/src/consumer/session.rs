@@ -41,7 +41,8 @@ pub(super) struct SessionRequest {
 }
 
 impl Session {
-    /// Builds the next request, and makes `wanted` the session's partitions.
+    /// Builds the next request, and makes `wanted` the session's partitions. This assumes that the broker applies the
+    /// request: `handle_response` then advances the epoch, and any failure discards the session.
     pub(super) fn request(&mut self, wanted: BTreeMap<TopicPartition, FetchParams>) -> SessionRequest {
         // A full fetch lists every partition. With an existing id, it replaces that session.
         if self.id == NO_SESSION || self.epoch == FIRST_EPOCH {
@@ -60,7 +61,8 @@ impl Session {
         }
 
         for (partition, known) in &self.known {
-            // A recreated topic has a new id, so remove the old one.
+            // A partition is removed if it is no longer wanted, or if its topic was recreated. In that case the loop
+            // above has added it under the new topic id.
             if wanted.get(partition).is_none_or(|requested| requested.topic_id != known.topic_id) {
                 request.forgotten.push((partition.clone(), known.topic_id));
             }

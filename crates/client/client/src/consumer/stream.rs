@@ -30,7 +30,10 @@ impl<'a> RecordStream<'a> {
     pub async fn next(&mut self) -> Result<ConsumerRecord, ConsumerError> {
         // Drop the guard that a cancelled `poll_next` may have left. The local guard ends with this future.
         self.waiting = None;
+        // While the guard exists, the wait does not count towards `max.poll.interval.ms`. A consumer without `group.id`
+        // has no group, and needs no guard.
         let _waiting = self.consumer.group.as_ref().map(|group| group.shared.start_polling());
+        // `poll_record` has the signature of a stream but never yields `None`, so the first pass returns.
         loop {
             if let Some(record) = std::future::poll_fn(|context| self.poll_record(context)).await {
                 return record;
@@ -38,7 +41,8 @@ impl<'a> RecordStream<'a> {
         }
     }
 
-    /// Polls the consumer for one record or error. Returns `None` only if a successful poll has yielded no record.
+    /// Polls the consumer for one record or error. `None` would mean a successful poll without a record, but
+    /// `poll_records` returns `Pending` in that case, so the stream does not end.
     fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<ConsumerRecord, ConsumerError>>> {
         let max_records = 1;
         let polled = std::task::ready!(self.consumer.poll_records(context, max_records, &mut self.next));

@@ -29,12 +29,14 @@ pub(super) struct Validation {
     pub(super) epoch: LeaderEpoch,
     /// The leader to query.
     pub(super) leader: NodeId,
+    /// That leader's epoch. It becomes the partition's `validated_epoch`, so each leader epoch causes one validation.
     pub(super) leader_epoch: LeaderEpoch,
 }
 
 impl Consumer {
     /// Fetches from the validated positions, and starts to validate the others.
     pub(super) fn fetch(&mut self) {
+        // During a revocation, the fetcher does not wait for buffered records to be polled, because some may never be.
         let validations = self.fetcher.fetch(&mut self.states, matches!(self.phase, super::Phase::Revoking { .. }));
         // Query each leader separately, so that an unresponsive one does not delay the others.
         let mut by_leader: BTreeMap<NodeId, Vec<Validation>> = BTreeMap::new();
@@ -64,8 +66,11 @@ impl Consumer {
         // The argument 1 selects the initial backoff.
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         for validation in validations {
+            // A partition that is no longer assigned, or whose position is being looked up or reset, has nothing to
+            // validate.
             let Some(state) = self.states.get_mut(&validation.partition) else { continue };
             state.is_validating = false;
+            // `offset` is the next one to fetch, and `epoch` is the leader epoch of the record before it.
             let Position::At { offset, epoch } = state.position else { continue };
             if state.serial != validation.serial || epoch != Some(validation.epoch) {
                 // The result is stale: a seek or buffered records have moved the position since the request.
@@ -74,6 +79,8 @@ impl Consumer {
             match ends.remove(&validation.partition) {
                 // The leader has all records that the consumer has read.
                 Some(Ok(Some(end))) if end.offset >= offset => state.validated_epoch = validation.leader_epoch,
+                // The epoch ends before the position or is unknown, so the leader lacks records that the consumer has
+                // read.
                 Some(Ok(end)) => self.handle_truncation(validation, offset, end),
                 // A retry cannot succeed, so the position is accepted without validation and the fetches continue.
                 Some(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => {

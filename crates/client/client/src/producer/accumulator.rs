@@ -202,6 +202,7 @@ impl Accumulator {
 
     /// Appends a record to the partition's last batch. If the record does not fit, opens a new batch with `permit`.
     /// Without a permit, it returns the size of the permit that the caller must acquire before it calls again.
+    /// A permit is a reservation of bytes from `buffer.memory`. It stays with the caller if the record fits.
     pub(super) fn append(
         &self,
         queue: &Arc<PartitionQueue>,
@@ -233,13 +234,18 @@ impl Accumulator {
             }
             // This builder only measures the record, so its base offset, 0, does not matter.
             let builder = BatchBuilder::new(0);
+            // `HEADER_LENGTH` is the size of a batch's header. The permit covers a whole batch, or this record if it is
+            // larger.
             let size = size_of(&builder, record, timestamp_ms) + HEADER_LENGTH;
             return Appended::NeedsMemory(size.max(self.limits.batch_size));
         };
 
+        // The first record of a batch is appended whatever its size.
         let mut open = self.open_batch(queue, permit, state.last_size);
         let size = size_of(&open.builder, record, timestamp_ms);
         append_record(&mut open.builder, record, timestamp_ms);
+        // A delivery is the handle with which the caller awaits the record's result. It consists of the batch's
+        // `Completion`, which receives the outcome of the whole batch, and the record's index in the batch.
         let first_index = 0;
         let delivery = Delivery::new(open.completion.clone(), first_index);
 
@@ -449,7 +455,7 @@ const RATIO_DECREASE_STEP: f32 = 0.005;
 const RATIO_INCREASE_STEP: f32 = 0.05;
 
 impl TopicQueue {
-    /// The partition with this number.
+    /// The partition with this number. It also returns a surplus queue beyond `count`.
     pub(super) fn partition(&self, number: i32) -> Option<Arc<PartitionQueue>> {
         self.partitions.read().get(usize::try_from(number).ok()?).cloned()
     }

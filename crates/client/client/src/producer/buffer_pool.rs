@@ -32,19 +32,21 @@ impl BufferPool {
         spare.unwrap_or_else(|| Vec::with_capacity(expected.max(self.batch_size)))
     }
 
-    /// Pools a batch's buffer if it can hold a full batch and is not shared.
+    /// Pools a batch's buffer if it has one to two times `batch_size`, is not shared, and the pool is not full.
     pub(super) fn recycle(&self, mut batch: Bytes) {
         // Another holder, such as a request that is still being written, may read the bytes.
         if !batch.is_unique() {
             return;
         }
-        // The conversion copies the remaining bytes, so keep only one. Truncating to zero would release the buffer.
+        // `Vec::from` reuses the allocation of an unshared `Bytes`, but moves the contents to its start, so only one
+        // byte is kept. Truncating to zero would release the allocation.
         batch.truncate(1);
         let mut buffer = Vec::from(batch);
         buffer.clear();
-        // A batch with one large record has an oversized buffer.
+        // `take` allocates less for a small batch. A batch with one large record has an oversized buffer.
         let is_normal_size = (self.batch_size..=2 * self.batch_size).contains(&buffer.capacity());
         let mut buffers = self.buffers.lock();
+        // Each buffer counts as `batch_size` bytes, so the real capacities can add up to twice the limit.
         if is_normal_size && (buffers.len() + 1) * self.batch_size <= MAX_POOLED_BYTES {
             buffers.push(buffer);
         }

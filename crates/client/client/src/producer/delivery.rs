@@ -14,13 +14,16 @@ use super::record::RecordMetadata;
 /// The result of a batch.
 #[derive(Clone, Debug)]
 pub(super) enum BatchOutcome {
-    /// Written, beginning at this offset.
+    /// Written, beginning at this offset. It is `None` with `acks=0`, and for a duplicate that the broker reports
+    /// without one.
     Written { base_offset: Option<Offset>, log_append_time_ms: Option<TimestampMs> },
     /// The batch failed.
     Failed(SendError),
-    /// The batch was split. Each entry has the exclusive end index of a part's records, and the part's completion.
+    /// The broker rejected the batch, usually for its size, so it was split. Each entry has the exclusive end index of
+    /// a part's records, and the part's completion.
     Split(Vec<(i32, Arc<Completion>)>),
-    /// The records with these indices, in ascending order, have failed. The others are sent again as one batch.
+    /// The broker rejected the records with these indices, in ascending order, as invalid. The others are sent again as
+    /// one batch.
     Isolated { errors: Vec<(i32, SendError)>, rest: Arc<Completion> },
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, InitProducerIdE
     };
 
     let response = attempt.await.map_err(InitProducerIdError::Request)?;
-    // This response has no error message, hence `None`.
+    // `error_of` pairs a nonzero code with the response's error message, which this response does not have.
     match error_of(response.error_code, None) {
         Some((code, _)) => Err(InitProducerIdError::Rejected(code)),
         None => Ok(Identity { id: response.producer_id, epoch: response.producer_epoch }),

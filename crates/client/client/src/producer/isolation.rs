@@ -21,8 +21,9 @@ impl Sender {
         let partition = window.queue.partition.clone();
         let is_front = window.batches.front().is_some_and(|front| front.serial == serial);
         let Some(batch) = window.find(serial) else { return };
-        // Removing records needs a new epoch, in which the broker would not recognize the retry of an earlier batch
-        // that it has written. So this batch is sent again unchanged, once the earlier ones are complete.
+        // Removing records needs a new producer epoch, in which the broker would not recognize the retry of an earlier
+        // batch that it has written. So only the window's first batch is changed. A later one is sent again unchanged,
+        // once the earlier ones are complete.
         if !is_front {
             batch.state = BatchState::Retry(Instant::now());
             return;
@@ -37,7 +38,7 @@ impl Sender {
             let message = message.clone();
             errors.insert(*index, SendError::Refused { partition: partition.clone(), code: response.code, message });
         }
-        // No valid record is left to send, so the whole batch fails.
+        // No valid record is left, so the whole batch fails. A lone record is invalid even if it is not named.
         if errors.len() == count as usize || count == 1 {
             return self.fail(window_id, serial, response, attempts);
         }
@@ -47,21 +48,24 @@ impl Sender {
         }
 
         let Some(whole) = self.windows[window_id].remove(serial) else { return };
-        // The sequence numbers of the later batches now have a gap. For an idempotent producer, the sender closes it
-        // with an epoch bump, which renumbers all batches in the window.
+        // The sequence numbers of the later batches now have a gap. Unless the producer lacks idempotence (`NONE`),
+        // the sender closes it with an epoch bump, which renumbers all batches in the window.
         if self.identity != Some(Identity::NONE) {
             self.pending_bumps.push(window_id);
         }
         let Some((count, bytes)) = self.valid_records(window_id, &whole, &errors) else {
+            // `abandon` fails all records of the batch, which has already left the window.
             return self.abandon(window_id, serial, "the batch cannot be built without its invalid records");
         };
 
         // The valid records take the batch's place at the front, and are due at once. As a new batch, they start with a
-        // fresh count of attempts. The deliveries of these records move on to `rest`.
+        // fresh count of attempts. `rest` is the new batch's completion, on which their deliveries wait from here on.
         let (rest_serial, rest) = self.shared.accumulator.register(&partition);
         let state = BatchState::Retry(Instant::now());
         let batch = SentBatch { serial: rest_serial, bytes, count, attempts: 1, state, last_error: None, ..whole };
         self.windows[window_id].batches.push_front(batch);
+        // The deliveries of the old batch learn their outcome: each record in `errors` fails, and the others follow
+        // `rest`.
         self.shared.accumulator.complete(serial, BatchOutcome::Isolated { errors: errors.into_iter().collect(), rest });
     }
 

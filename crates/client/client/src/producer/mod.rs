@@ -121,6 +121,7 @@ impl Producer {
     /// Checks the configuration, and spawns the sender task.
     fn start(config: ProducerConfig, isolates_invalid_records: bool) -> Result<Producer, ConfigError> {
         config.check()?;
+        // The producer's metadata requests allow the broker to create a missing topic.
         let creates_topics = true;
         let cluster =
             Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, creates_topics);
@@ -198,7 +199,8 @@ impl Producer {
         match appended {
             Appended::Done { delivery, bytes, between_batches } => {
                 // The sticky partitioner keeps records without a key on one partition. It counts their bytes, and
-                // chooses another partition after about `batch.size` of them.
+                // chooses another partition after about `batch.size` of them. `between_batches` says that a full batch
+                // is queued, so that it may switch.
                 if is_sticky {
                     let number = queue.partition.partition;
                     let batch_size = shared.config.batch_size.max(1);
@@ -266,6 +268,7 @@ impl Producer {
                     .wrote(number, appended.bytes, batch_size, appended.between_batches, || self.choose(&topic));
             }
 
+            // A record of the run could not be appended. It is left for `send`, with all later ones.
             if !appended.is_complete {
                 break;
             }
@@ -344,6 +347,8 @@ impl Producer {
     }
 
     /// Waits until the metadata lists the record's topic, and its partition if the record specifies one.
+    /// Returns the topic's queues in the accumulator, which are created if needed. Fails after `max.block.ms`, or at
+    /// once if the partition is negative or the topic's error is not retriable.
     #[cold]
     async fn wait_for_metadata(&self, record: &ProducerRecord<'_>) -> Result<Arc<TopicQueue>, SendError> {
         let shared = self.shared();
@@ -359,8 +364,8 @@ impl Producer {
         let mut attempts = 0;
         loop {
             let metadata = shared.cluster.metadata();
-            // The reason why the record cannot be sent yet. A missing partition may belong to a topic that has just
-            // grown.
+            // `code` is the reason why the record cannot be sent yet. A missing partition is retried like a missing
+            // topic, because it may have been added since this metadata was fetched.
             let code = match metadata.topic(&name) {
                 Some(topic) if topic.error == ErrorCode::None => {
                     let count = topic.partitions.len();
@@ -373,6 +378,7 @@ impl Producer {
                 None => ErrorCode::UnknownTopicOrPartition,
             };
 
+            // `after` is the waiting time that the error reports, which is zero for an error that is not retried.
             if metadata.topic(&name).is_some() && !code.is_retriable() {
                 return Err(SendError::Topic { topic: record.topic.to_owned(), code, after: Duration::ZERO });
             }
@@ -382,7 +388,8 @@ impl Producer {
             }
 
             attempts += 1;
-            // `metadata_after` requests a refresh, and waits for metadata that is newer than this version.
+            // `metadata_after` requests a refresh, and waits for metadata that is newer than this version. It fails
+            // at the deadline, or when the refresh is given up.
             if let Err(error) = shared.cluster.metadata_after(metadata.version, deadline).await {
                 let timed_out = error.code() == Some(ErrorCode::RequestTimedOut);
                 let known = shared.cluster.metadata().topic(&name).is_some();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 /// The 32-bit MurmurHash2 with Kafka's seed.
 pub fn murmur2(key: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
+    // The multiplier and all shifts are those of the reference algorithm, and of Java's `Utils.murmur2`.
     const M: u32 = 0x5bd1_e995;
     const R: u32 = 24;
     let mut hash = SEED ^ key.len() as u32;

@@ -76,12 +76,15 @@ impl Sender {
         for &(window_id, serial) in &batches {
             let window = &mut self.windows[window_id];
             let partition = window.queue.partition.clone();
+            // The batch stays in its window for a retry. `collect` has just selected it, so `find` cannot miss.
             let records = window.find(serial).map(|batch| batch.bytes.clone().into());
             let data = PartitionData { index: partition.partition, records, ..PartitionData::default() };
             match topic_positions.get(&partition.topic) {
                 Some(&index) => topics[index].partition_data.push(data),
                 None => {
                     topic_positions.insert(partition.topic.clone(), topics.len());
+                    // The topic gets both its name and its id, and the request's version decides which of them is
+                    // encoded.
                     let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
                     all_have_ids &= !topic_id.is_zero();
                     let name = Str::from(&partition.topic);
@@ -95,6 +98,7 @@ impl Sender {
         // ones add them implicitly (KIP-890). Otherwise only an unknown topic id limits the version.
         let adds_explicitly = transactions.is_some_and(|transactions| !transactions.is_implicit());
         let at_most = match (adds_explicitly, all_have_ids) {
+            // This is the last version in which the producer adds partitions itself.
             (true, _) => PRODUCE_EXPLICIT,
             (false, false) => LAST_VERSION_WITH_NAMES,
             (false, true) => i16::MAX,
@@ -191,7 +195,8 @@ impl Sender {
             }
         }
 
-        // The partitions may have a retry or further batches to send, so they go back on their leader's list.
+        // The partitions may have a retry or further batches to send, so `list` puts them back on their leader's list
+        // of partitions to send from.
         for &(window_id, _) in &request.batches {
             self.list(window_id);
         }
@@ -214,6 +219,8 @@ impl Sender {
 
         for &(window_id, serial) in &request.batches {
             let partition = self.windows[window_id].queue.partition.clone();
+            // The id comes from the current metadata. If it has changed since the request was built, the batch finds no
+            // result.
             let id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
             let (id, name) = if by_id { (id, "") } else { (Uuid::ZERO, &*partition.topic) };
             match results.get(&(id, name, partition.partition)).copied() {

@@ -29,6 +29,8 @@ impl Sender {
             ErrorCode::DuplicateSequenceNumber => self.written(window_id, serial, None, -1),
             // Smaller batches may fit. A single record that is too large fails below.
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => self.split(window_id, serial),
+            // Such a producer fails only the records that the broker names as invalid (KIP-467), and resends the
+            // others.
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp if self.shared.isolates_invalid_records => {
                 self.isolate_invalid_records(window_id, serial, response);
             }
@@ -66,13 +68,15 @@ impl Sender {
             return false;
         }
 
+        // The identity is the producer id and epoch. It is `None` until they arrive, and `NONE` without idempotence.
         let idempotent = self.identity.is_some_and(|identity| identity != Identity::NONE);
         let window = &mut self.windows[window_id];
         // Before the first acknowledgement, -1 counts as below every log start offset.
         let acked_offset = window.last_acked_offset.unwrap_or(-1);
-        // An earlier batch has failed that the broker may have written.
+        // True if an earlier batch has failed for good, and it is unknown whether the broker has written it.
         let unresolved = window.unresolved;
         let Some(batch) = window.find(serial) else { return false };
+        // `attempts` includes the first one, which is no retry.
         if batch.attempts as usize > retries {
             return false;
         }
@@ -105,11 +109,14 @@ impl Sender {
             ErrorCode::OutOfOrderSequenceNumber if idempotent => {
                 let is_next = window.follows_last_acked(sequence);
                 if !unresolved && (renumbered || !is_next) {
-                    // An earlier batch failed. This one is retried after it.
+                    // Either an earlier batch is still unacknowledged, and this one is retried after it, or the retry
+                    // has a new sequence number.
                     return true;
                 }
-                // The broker's sequence differs from the producer's, which only a new epoch repairs. In an unresolved
-                // window, the bump waits for the batch that directly follows the last acknowledged one.
+                // The broker's sequence may differ from the producer's, which only a new epoch repairs, so a
+                // transactional batch fails here too. In an unresolved window, the bump waits for the batch that
+                // directly follows the last acknowledged one, because later batches can still show that the broker has
+                // written the failed one.
                 if !transactional && (!unresolved || is_next) {
                     self.pending_bumps.push(window_id);
                 }
@@ -173,6 +180,7 @@ impl Sender {
         let Some(at) = self.windows[window_id].batches.iter().position(|batch| batch.serial == serial) else { return };
         let Some(whole) = self.windows[window_id].batches.remove(at) else { return };
         let partition = self.windows[window_id].queue.partition.clone();
+        // `parts` is empty only if the batch cannot be decoded.
         let parts = self.split_records(&whole, &|index| index >= whole.count / 2).unwrap_or_default();
         if parts.is_empty() {
             return self.abandon(window_id, serial, "the batch is too large for the broker and cannot be split");

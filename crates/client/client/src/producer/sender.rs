@@ -119,7 +119,7 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// Runs until it is aborted.
+    /// Runs until the last clone of the producer is dropped, which aborts this task.
     pub(super) async fn run(shared: Arc<Shared>, mut commands: mpsc::UnboundedReceiver<Command>) {
         let (response_sender, mut response_receiver) = mpsc::unbounded_channel();
         let (events, mut event_receiver) = mpsc::unbounded_channel();
@@ -153,7 +153,7 @@ impl Sender {
 
         let accumulator = sender.shared.accumulator.clone();
         loop {
-            // Handle all that has arrived before sending, so that the requests reflect it.
+            // Handle the waiting commands and responses before sending, so that the requests reflect them.
             while let Ok(command) = commands.try_recv() {
                 sender.handle_command(command);
             }
@@ -168,6 +168,7 @@ impl Sender {
                 sender.timer.as_mut().reset(next);
             }
 
+            // The accumulator queues the application's records. It wakes this task if there may be a batch to send.
             tokio::select! {
                 biased;
                 Some(command) = commands.recv() => sender.handle_command(command),
@@ -245,6 +246,7 @@ impl Sender {
                 let leader = self.leaders.entry(node).or_default();
                 leader.active.push(window_id);
                 let full = leader.in_flight >= self.shared.config.max_in_flight;
+                // While `saturated` is set, appends to the partition do not wake this task.
                 self.windows[window_id].queue.saturated.store(full, Ordering::Release);
             }
             None => {
@@ -316,6 +318,7 @@ impl Sender {
                 is_connected = false;
                 break;
             };
+            // This returns false if there was no batch to send.
             if !self.send_request(node, connection, now).await {
                 break;
             }
@@ -364,6 +367,7 @@ impl Sender {
             Next::Later(at) => Due::At(at),
             Next::Blocked => Due::Blocked,
             Next::New => {
+                // While the linger is skipped, as during a flush, no batch waits for more records.
                 match window.queue.readiness(now, config.linger, self.shared.accumulator.is_linger_skipped()) {
                     Readiness::Empty => Due::Nothing,
                     Readiness::Ready => self.permitted(window_id, now),

@@ -57,6 +57,7 @@ enum Phase {
 #[derive(Debug)]
 struct State {
     phase: Phase,
+    /// The producer id and epoch.
     identity: Identity,
     /// Whether the coordinator may know of the transaction, so that EndTxn is required.
     is_started: bool,
@@ -275,6 +276,7 @@ impl Transactions {
             }
         }
 
+        // With `transaction.version` 2, EndTxn has already bumped the epoch.
         if !committed && bump && !implicit {
             // The transaction has ended. A retried abort must not send EndTxn again, because its epoch could be stale.
             self.state.lock().is_started = false;
@@ -339,6 +341,7 @@ impl Transactions {
                 Phase::Open => {}
                 phase => return Err(phase.error_for(CALL)),
             }
+            // The coordinator may learn of the transaction even if a response below is lost.
             state.is_started = true;
             (state.identity, state.implicit)
         };
@@ -355,6 +358,8 @@ impl Transactions {
             self.request_coordinator(CALL, || (request.clone(), i16::MAX), |response| response.error_code).await?;
         }
 
+        // The group coordinator rejects a stale generation or member id, which fences a consumer that has lost its
+        // partitions (KIP-447).
         let request = TxnOffsetCommitRequest {
             transactional_id: self.id.clone(),
             group_id: (&group.group_id).into(),
@@ -367,6 +372,8 @@ impl Transactions {
             ..TxnOffsetCommitRequest::default()
         };
 
+        // Version 5 adds the offsets partition implicitly, so the older protocol must not use it. Later versions name
+        // topics by their ids, which `offsets` lacks.
         let at_most = if implicit { OFFSETS_BY_NAME } else { OFFSETS_EXPLICIT };
         let first_error = |response: &wire::TxnOffsetCommitResponse| {
             let mut codes =

@@ -25,6 +25,7 @@ use super::identity::Identity;
 /// A batch that is in flight or awaits a retry.
 #[derive(Debug)]
 pub(super) struct SentBatch {
+    /// Identifies the batch among all batches of the producer.
     pub(super) serial: u64,
     pub(super) bytes: Bytes,
     pub(super) count: i32,
@@ -106,6 +107,7 @@ impl Window {
 
     /// Decides what may be sent next, given the limit on in-flight batches.
     /// `identity` is the producer's current id and epoch, or `Identity::NONE` without idempotence.
+    /// `New` only permits a batch: the caller checks whether the queue has one.
     pub(super) fn next(&self, now: Instant, max_in_flight: usize, identity: Identity) -> Next {
         if self.batches.iter().any(|batch| matches!(batch.state, BatchState::Retry(_))) {
             return match self.batches.front().map(|batch| (batch.state, batch.leader_epoch)) {
@@ -120,15 +122,18 @@ impl Window {
         }
 
         // A broker accepts any sequence number from an unknown producer. The leader may reject a partition's first
-        // batch because it does not know the new topic yet, so no other batch is sent until the first one is
-        // acknowledged.
+        // batch because it does not know the new topic yet, and then accept the second out of order. So no other batch
+        // is sent until the first one is acknowledged.
         let max_in_flight =
             if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { max_in_flight };
         // A new identity restarts the sequence numbers, so the batches with the old one must finish first.
         let has_old_identity = self.identity != identity && !self.batches.is_empty();
 
-        // A broker recognizes a retry only among a producer's last five batches, acknowledged ones included.
+        // A broker recognizes a retry only among a producer's last five batches, and with idempotence `max_in_flight`
+        // is at most five. So the batches that were acknowledged before the front one count toward the limit too.
         let since_front = self.batches.len() + self.batches.front().map_or(0, |batch| batch.later_batches_acked);
+        // An unresolved window waits until it is empty, when the sender decides whether its sequence numbers need a new
+        // epoch.
         if since_front >= max_in_flight || self.unresolved || has_old_identity { Next::Blocked } else { Next::New }
     }
 

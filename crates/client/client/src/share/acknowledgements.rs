@@ -22,7 +22,7 @@ pub(super) enum AcknowledgeType {
 /// The first offset, the last offset and the acknowledgement type.
 pub(super) type Range = (Offset, Offset, AcknowledgeType);
 
-/// Ranges by partition and first offset. They do not overlap.
+/// Ranges by partition and first offset. They do not overlap. A `PartitionId` is a topic id and a partition index.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledgements(BTreeMap<PartitionId, (TopicPartition, BTreeMap<Offset, Range>)>);
 
@@ -91,7 +91,8 @@ impl Acknowledgements {
         topics!(share_acknowledge_request, self, self.0.keys())
     }
 
-    /// A partition's ranges in ascending order. Adjacent ranges of the same type are merged.
+    /// A partition's ranges in ascending order, or none if it has no acknowledgements. Adjacent ranges of the same type
+    /// are merged, so that the request needs only one acknowledgement batch for them.
     fn merged(&self, id: &PartitionId) -> Vec<Range> {
         let mut merged: Vec<Range> = Vec::new();
         for &(first, last, kind) in self.0.get(id).into_iter().flat_map(|(_, ranges)| ranges.values()) {

@@ -1,4 +1,5 @@
-//! Selects the acquired records from the whole batches of a ShareFetch response.
+//! Selects the acquired records from the whole batches of a ShareFetch response. The broker has locked the *acquired*
+//! offsets for this member of the share group, which must acknowledge each of them.
 
 use bytes::Bytes;
 use types::TopicPartition;
@@ -14,7 +15,8 @@ pub(super) struct Acquired {
     /// The acquired records and their delivery counts.
     pub(super) records: Vec<(ConsumerRecord, i16)>,
     /// The offsets without a record. They are acknowledged as gaps if the batches show that no record exists. Offsets
-    /// that could not be read are released instead, because the broker archives a gap.
+    /// that could not be read are released instead, because the broker never delivers a gap again.
+    /// Each entry has the first offset, the last offset and the acknowledgement type.
     pub(super) missing: Vec<Range>,
     pub(super) error: Option<ConsumerError>,
 }
@@ -34,6 +36,8 @@ pub(super) fn read(
     // The broker applies the group's isolation level.
     let isolation = IsolationLevel::ReadUncommitted;
     let aborted_transactions = Vec::new();
+    // `Fetched` decodes the batches from `next` on. Its `next_offset` follows the last offset that it has returned or
+    // skipped.
     let mut fetched = Fetched::new(partition.clone(), batches, next, aborted_transactions, isolation, check_crcs);
     // A record that was read ahead, because its offset is after `next`.
     let mut peeked: Option<ConsumerRecord> = None;
@@ -44,6 +48,7 @@ pub(super) fn read(
         while next < end {
             // Each round takes one record, or finds that the offsets from `next` up to `until` have none.
             let (until, kind) = match peeked.take().map(Ok).or_else(|| fetched.next()) {
+                // The decoder ends after an error, so the next round takes one of the `None` arms.
                 Some(Err(error)) => {
                     acquired.error = Some(error);
                     continue;

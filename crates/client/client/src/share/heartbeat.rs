@@ -75,7 +75,8 @@ pub(super) async fn run(
 impl Heartbeats {
     /// Sends one heartbeat, and returns the time until the next.
     async fn heartbeat(&mut self, topics: Topics) -> Duration {
-        // After a failure the topics are sent again, which makes the coordinator repeat the assignment.
+        // The topics are sent only if the coordinator has not confirmed them. `take` leaves them unconfirmed if this
+        // heartbeat fails, so the next one sends them again, which makes the coordinator repeat the assignment.
         let sends_topics = self.confirmed.take().as_ref() != Some(&topics);
         let response = match self.send(self.epoch, sends_topics.then_some(&topics)).await {
             Ok(response) => response,
@@ -100,7 +101,8 @@ impl Heartbeats {
         };
 
         self.wait.succeeded();
-        // A response has an assignment only if it has changed. A stored error is cleared in any case.
+        // A response has an assignment only if it has changed or the topics were sent. A stored error is cleared in any
+        // case, and then no assignment means no partitions.
         if response.assignment.is_some() || self.assignment.borrow().is_err() {
             let assigned = response.assignment.unwrap_or_default().topic_partitions.into_iter();
             let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();
@@ -112,7 +114,8 @@ impl Heartbeats {
         self.failures = 0;
         self.successes = if sends_topics { 1 } else { self.successes.saturating_add(1) };
         let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64).max(FIRST_INTERVAL);
-        // The delay grows with each success, from `FIRST_INTERVAL` to the group's interval.
+        // The delay doubles with each success, from `FIRST_INTERVAL` to the group's interval. The random number adds
+        // jitter.
         Backoff::new(FIRST_INTERVAL, interval).delay(self.successes, self.member.cluster.random().next_u64())
     }
 
@@ -158,6 +161,7 @@ impl Heartbeats {
                 None => return Ok(response),
             },
             Err(CoordinatorError::Request(error)) => return Err(error.into()),
+            // A broker has rejected the lookup of the coordinator.
             Err(CoordinatorError::NotFound { code, message, .. }) => (code, message),
         };
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {

@@ -239,7 +239,7 @@ impl ShareConsumer {
                 self.error = self.start_fetches(max_records.clamp(1, self.member.config.max_poll_records)).err();
             }
             if self.error.is_some() {
-                // The tasks must run even if the caller polls in a loop and every poll fails.
+                // The heartbeat and session tasks must run even if the caller polls in a loop and every poll fails.
                 tokio::task::yield_now().await;
             }
             if let Some(error) = self.error.take() {
@@ -247,6 +247,8 @@ impl ShareConsumer {
             }
             tokio::select! {
                 biased;
+                // A broker's fetch has ended. Its error is returned by the next poll if the result also has records,
+                // and otherwise by the next iteration.
                 Some(result) = self.results.recv() => {
                     self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
                     self.error = result.error;
@@ -341,6 +343,7 @@ impl ShareConsumer {
     async fn flush(&mut self, is_closing: bool) -> Result<(), AcknowledgeError> {
         let mut completions = Vec::new();
         for session in self.sessions.values_mut() {
+            // This is the number of acknowledgements that the records have handed to the session so far.
             let acknowledged = session.inbox.acknowledged.load(Ordering::Acquire);
             // A commit must not wait for the long poll of a session that has no acknowledgements.
             if is_closing || acknowledged > session.committed {

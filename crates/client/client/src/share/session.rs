@@ -136,9 +136,9 @@ impl Session {
     /// Queues the acknowledgement of one record. `acquisition` describes the fetch that delivered it.
     fn add(&mut self, acquisition: &Acquisition, offset: Offset, kind: AcknowledgeType) {
         if self.state.unacknowledged.get(&(acquisition.id, offset)) != Some(&acquisition.serial) {
-            // The acquisition lock has ended, so the broker has released the record. Drop the acknowledgement, or it
-            // could apply to a later delivery.
-            // A release has had its effect anyway, so it is no failure.
+            // The record was acknowledged already, its session has ended, or it was delivered again. Drop the
+            // acknowledgement, or it could apply to a later delivery. The acquisition has ended anyway, so a dropped
+            // release is no failure.
             if kind != AcknowledgeType::Release {
                 self.member.fail(&acquisition.partition, ErrorCode::InvalidRecordState);
             }
@@ -267,6 +267,7 @@ impl Session {
             return Err(RequestError::Metadata(ErrorCode::LeaderNotAvailable));
         }
         let connection = cluster.connect(&broker, Instant::now() + cluster.config().request_timeout).await?;
+        // On the application's request, the connection frees the buffer of each large response instead of reusing it.
         if self.member.frees_buffers.load(Ordering::Relaxed) {
             connection.free_receive_buffers();
         }
@@ -310,6 +311,8 @@ impl Session {
     /// errors.
     fn read(&mut self, fetch: Fetch, response: ShareFetchResponse) -> (Vec<ShareRecord>, Vec<ConsumerError>) {
         self.fetches += 1;
+        // The request has carried all pending acknowledgements. `complete` removes those of one partition from `sent`.
+        // It and `fail` record errors for the member's next commit to report.
         let mut sent = take(&mut self.state.pending);
         let mut records = Vec::new();
         let mut errors = Vec::new();
@@ -340,13 +343,19 @@ impl Session {
                 }
 
                 let batches = result.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+                // A batch can have records that this member has not acquired, so only those in the acquired ranges are
+                // decoded.
                 let found = acquired::read(&partition, batches, result.acquired_records, self.member.config.check_crcs);
 
+                // The records of a partition share an `Acquisition`, which routes their acknowledgements back to this
+                // session.
                 let serial = self.fetches;
                 let inbox = fetch.inbox.clone();
                 let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, inbox });
+                // The records before a corrupt batch are still delivered.
                 errors.extend(found.error);
-                // The application never sees an acquired offset without a record, so the session acknowledges it.
+                // The application never sees an acquired offset without a record, so the session acknowledges it: as a
+                // gap if no record exists, or with a release if it could not be read.
                 for range in found.missing {
                     self.state.pending.add(&acquisition, range);
                 }
@@ -362,6 +371,7 @@ impl Session {
 
         // The result is unknown for a partition that the response omits.
         sent.fail(ErrorCode::InvalidRecordState, &self.member);
+        // The next fetch compares its partitions with these, to list those that the broker must forget.
         self.state.partitions = fetch.partitions;
         (records, errors)
     }

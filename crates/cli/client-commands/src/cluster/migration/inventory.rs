@@ -28,12 +28,14 @@ const REBALANCE_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) struct Inventory {
     /// The entries that are set for each topic and group.
     pub(super) configs: Vec<(ConfigResource, Vec<ConfigEntry>)>,
+    /// The users, client ids and addresses that have a quota, for the check of `ip` quotas that name a host.
     pub(super) quotas: Vec<QuotaEntity>,
     pub(super) largest_group: Option<GroupSize>,
     /// The classic groups that were rebalancing at each attempt.
     pub(super) rebalancing: Vec<GroupDescription>,
     /// `max.message.bytes` of `__consumer_offsets`.
     pub(super) group_record_limit: Option<usize>,
+    /// What the cluster would count against Vltava's limits.
     pub(super) usage: Usage,
     /// The first error for each part that could not be read in full.
     failed: BTreeMap<&'static str, String>,
@@ -81,7 +83,7 @@ impl Inventory {
     fn charge(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
         let mut image = ClusterImage::new();
         for record in records {
-            // These kinds of records contradict no image.
+            // `apply` rejects a record that contradicts the image, which these kinds of records cannot do.
             let _ = image.apply(&record);
         }
         self.usage.metadata_bytes += image.entry_bytes();
@@ -118,11 +120,12 @@ impl Inventory {
         }
     }
 
-    /// Reads and charges the ACLs, the client quotas and the SCRAM credentials.
+    /// Reads the ACLs, the client quotas and the SCRAM credentials, and adds the memory that they would take in
+    /// Vltava's metadata image to `usage`. To measure it, this rebuilds their metadata records.
     async fn read_access(&mut self, admin: &Admin) {
         let acls = admin.describe_acls(&AclFilter::default()).await;
         for acl in self.take("ACLs", acls).into_iter().flatten() {
-            // The record is only measured, so its id does not matter.
+            // The records in this function are only measured, so fields of a fixed size get zero or their default.
             self.charge([MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
                 id: Uuid::ZERO,
                 resource_name: acl.name,
@@ -134,12 +137,14 @@ impl Inventory {
 
         let quotas = admin.describe_client_quotas(&QuotaFilter::default()).await;
         for (entity, limits) in self.take("quotas", quotas).into_iter().flatten() {
+            // An entity maps each of its kinds (user, client id or IP address) to a name. `None` is the default entity.
             let parts = entity.0.iter().map(|(kind, name)| internal_records::client_quota_record::Entity {
                 entity_type: kind.name().into(),
                 entity_name: name.as_deref().map(Str::from),
                 ..Default::default()
             });
             let quota = ClientQuotaRecord { entity: parts.collect(), ..Default::default() };
+            // Each limit of an entity, such as `producer_byte_rate`, is a record of its own.
             let record = |key: String| ClientQuotaRecord { key: key.into(), ..quota.clone() };
             self.charge(limits.into_keys().map(record).map(MetadataRecord::ClientQuota));
             self.quotas.push(entity);
@@ -148,7 +153,7 @@ impl Inventory {
         // An empty list selects all users.
         let users = admin.describe_scram_credentials(Vec::<String>::new()).await;
         for (name, mechanisms) in self.take("users", users).into_iter().flatten() {
-            // The sizes of SCRAM-SHA-512, which no response has.
+            // The response has neither the salt nor the keys, so each gets the 64 bytes of a SCRAM-SHA-512 key.
             let key = || vec![0; 64].into();
             let credential = UserScramCredentialRecord {
                 name: name.into(),
@@ -184,7 +189,7 @@ impl Inventory {
             }
         }
 
-        // A classic group cannot be measured while it rebalances, so try those groups again.
+        // DescribeGroups omits the subscriptions and assignments while a classic group rebalances, so retry those.
         for _ in 0..REBALANCE_RETRIES {
             if self.rebalancing.is_empty() {
                 break;
@@ -196,7 +201,7 @@ impl Inventory {
             }
         }
 
-        // Their members still count, without the subscriptions.
+        // The members of the groups that still rebalance are counted without their subscriptions.
         let unmeasured = std::mem::take(&mut self.rebalancing);
         for group in &unmeasured {
             self.add_group(group);
@@ -218,6 +223,7 @@ impl Inventory {
 
     fn add_group(&mut self, group: &GroupDescription) {
         self.usage.add_members(group);
+        // A `GroupSize` is ordered by the size of the group's record, and then by the number of members.
         self.largest_group = self.largest_group.take().max(Some(GroupSize::of(group)));
     }
 

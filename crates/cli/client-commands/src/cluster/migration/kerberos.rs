@@ -1,10 +1,12 @@
-//! What a listener with GSSAPI needs before it moves.
+//! What `vltava cluster check-migration` reports for a GSSAPI listener of an Apache Kafka cluster.
 
 use crate::cluster::findings::Finding;
 
 pub(super) const RULES_KEY: &str = "sasl.kerberos.principal.to.local.rules";
 
-/// An error if Vltava cannot apply the name rules. Otherwise a warning, because only the node can check the rest.
+/// The report's entry for a listener. `rules` are the items of `RULES_KEY`, which map Kerberos principals to user
+/// names. It is an error if Vltava cannot apply them. Otherwise it is a warning, because the rest of the Kerberos
+/// setup, such as the library, can be checked only on the node's machine.
 pub(super) fn finding(listener: &str, rules: &[&str]) -> Finding {
     match kerberos::NameRules::parse(rules) {
         Ok(_) => Finding::warning("kerberos", format!("listener {listener} uses Kerberos (GSSAPI)"))

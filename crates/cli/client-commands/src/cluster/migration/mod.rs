@@ -38,6 +38,7 @@ impl CheckMigration {
         let subject = if admin.is_for_controllers() { "the controllers are" } else { "the cluster is" };
         let passed = format!("{subject} ready for Vltava");
         let failed = format!("{subject} not ready for Vltava");
+        // The verdict is the last line of the output. In JSON, it is the boolean field `ready`.
         self.flags
             .run_with_figures(admin, Verdict { field: "ready", passed, failed }, async || examine(admin).await)
             .await
@@ -87,6 +88,7 @@ async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Findi
     };
     let mut findings = settings::findings(snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())));
     let brokers: Vec<_> = snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())).collect();
+    // This checks the brokers' OAuth settings.
     findings.extend(tokens::findings(admin, &brokers).await?);
     findings.extend(tiering::tiered_topics(&snapshot));
     findings.extend(client_metrics(&subscriptions));
@@ -97,14 +99,20 @@ async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Findi
     Ok(findings)
 }
 
-/// Checks what the cluster has stored, and reports its largest group and the memory budget that it needs.
+/// Checks the dynamic configs, quotas, groups and other state that the cluster has stored. Adds two figures to
+/// `report`: the largest group, and the memory budget (`vltava.memory.bytes`) that each Vltava node would need for that
+/// state.
 async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Report) -> Vec<Finding> {
     let inventory = Inventory::read(admin, snapshot).await;
     let brokers: Vec<_> =
         snapshot.brokers.iter().map(|(id, broker)| (ConfigResource::broker(*id), &broker.configs[..])).collect();
     let others = inventory.configs.iter().map(|(resource, entries)| (resource, &entries[..]));
+    // These find the dynamic configs that would have no effect on Vltava, and the `ip` quotas that name a host instead
+    // of an address.
     let mut findings = stored::keys(brokers.iter().map(|(resource, entries)| (resource, *entries)).chain(others));
     findings.extend(stored::host_quotas(inventory.quotas.iter()));
+    // These warn that the figures may be too low: a read has failed, or a classic group kept rebalancing, during which
+    // DescribeGroups omits its subscriptions and assignments.
     findings.extend(inventory.incompleteness());
     findings.extend(sizes::unmeasured(&inventory.rebalancing));
 
@@ -112,6 +120,8 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
     report.set("largest_group", serde_json::Value::Null);
     if let Some(group) = &inventory.largest_group {
         group.add_to(report);
+        // The coordinator stores a classic group's members in one record, which must fit into `max.message.bytes` of
+        // `__consumer_offsets`. The group gets a warning if its record exceeds three quarters of that limit.
         findings.extend(inventory.group_record_limit.and_then(|limit| group.finding(limit)));
     }
 
@@ -121,8 +131,11 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
     // The smallest memory budget depends on whether the node has an object store.
     let has_store = value("remote.log.storage.system.enable") == Some("true")
         || value("vltava.store.url").is_some_and(|url| !url.is_empty());
+    // `needs` has the values that Vltava's limits, such as `vltava.max.partitions`, must have on each node to carry
+    // this usage while one broker is down. The report shows the smallest memory budget that allows them all.
     let needs = inventory.usage.needs(brokers.len());
     needs.add_to(report, has_store);
+    // A limit with a fixed default does not grow with the budget, so it gets a warning if the operator must raise it.
     findings.extend(needs.findings(configs));
     findings
 }

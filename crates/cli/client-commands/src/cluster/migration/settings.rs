@@ -174,18 +174,23 @@ fn check(settings: &Settings<'_>) -> Vec<Finding> {
     let mut found: Vec<Finding> = settings.iter().filter_map(|(key, value)| plug_in(key, *value)).collect();
     for listener in sasl_listeners(settings) {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
-        // A listener's own key overrides the general one, here and for the Kerberos rules.
+        // A listener's own key overrides the general one, here and for `sasl.kerberos.principal.to.local.rules`.
         let enabled = value(settings, &format!("{prefix}.sasl.enabled.mechanisms"));
         for name in items(enabled.or(value(settings, "sasl.enabled.mechanisms"))) {
             if name == "GSSAPI" {
                 let rules = value(settings, &format!("{prefix}.{}", kerberos::RULES_KEY));
                 let rules: Vec<&str> = items(rules.or(value(settings, kerberos::RULES_KEY))).collect();
+                // Kerberos always gives a finding: an error for rules that Vltava cannot apply, or else a warning that
+                // the node needs the Kerberos library.
                 found.push(kerberos::finding(listener, &rules));
             }
+            // A key without a value may be hidden rather than unset, so only the presence of the handler's key counts.
             let handler = format!("{prefix}.oauthbearer.{SERVER_HANDLER}");
             found.extend(mechanism(listener, name, &handler, settings.contains_key(handler.as_str())));
         }
     }
+    // Aiven's plug-in is a Java `RemoteStorageManager`. Vltava has tiered storage built in, and reads that plug-in's
+    // keys.
     if value(settings, "remote.log.storage.system.enable") == Some("true") {
         let finding = Finding::warning("tiered-storage", "remote.log.storage.system.enable is true")
             .cause("Vltava translates only the keys of Aiven's plug-in, and Apache Kafka hides their values");
@@ -227,7 +232,8 @@ fn is_built_in(class: &str, names: &[&str]) -> bool {
     is_kafkas || (class.contains('.') && names.contains(&class))
 }
 
-/// Apache Kafka hides the values of keys that it does not define, and these are among them.
+/// A finding for a config provider that is not one of Kafka's own, or whose class is unknown. Apache Kafka hides the
+/// values of keys that it does not define, and the providers' keys are among them.
 fn config_provider(key: &str, class: Option<&str>) -> Option<Finding> {
     let finding = match class {
         Some(class)

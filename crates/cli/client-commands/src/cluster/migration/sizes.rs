@@ -10,7 +10,7 @@ use vltava_client::{ConfigEntry, GroupDescription, GroupKind, GroupMember};
 
 use crate::cluster::findings::Finding;
 
-/// What the coordinators charge beside the names, rounded up.
+/// The bytes that the coordinators count against their memory limits for each item, without its name, rounded up.
 const GROUP_BYTES: usize = 1_280;
 const OFFSET_TOPIC_BYTES: usize = 1_000;
 const OFFSET_BYTES: usize = 150;
@@ -77,7 +77,8 @@ pub(super) fn is_measurable(group: &GroupDescription) -> bool {
     group.kind != GroupKind::Classic || group.state == "Stable" || group.members.is_empty()
 }
 
-/// The warning about the groups that are not [measurable](is_measurable).
+/// The warning about `groups`, which are those for which `is_measurable` has stayed false. It names only the one with
+/// the most members. Returns `None` if there are no such groups.
 pub(super) fn unmeasured(groups: &[GroupDescription]) -> Option<Finding> {
     let largest = groups.iter().max_by_key(|group| group.members.len())?;
     let others =

@@ -9,9 +9,11 @@ use vltava_client::{ConfigEntry, ConfigResource, ConfigSource, QuotaEntity, Quot
 
 use crate::cluster::findings::{Finding, some_of};
 
-/// One finding for each key that is stored but would not take effect.
+/// Warns of the dynamic configurations of an Apache Kafka cluster that would not take effect in Vltava. A key gets one
+/// warning for all resources in which Vltava does not know it, and one for all in which its value is invalid.
 pub(super) fn keys<'a>(resources: impl Iterator<Item = (&'a ConfigResource, &'a [ConfigEntry])>) -> Vec<Finding> {
-    // By key and by whether it is unknown: the first error, and the resources that have the key.
+    // By key and by whether it is unknown: the first error, and the resources that have the key. Topics, groups and
+    // brokers have different keys, so the same key can be unknown for one resource and invalid for another.
     let mut found: BTreeMap<(&str, bool), (ConfigError, BTreeSet<String>)> = BTreeMap::new();
     for (resource, entries) in resources {
         for entry in entries {
@@ -21,7 +23,7 @@ pub(super) fn keys<'a>(resources: impl Iterator<Item = (&'a ConfigResource, &'a 
         }
     }
 
-    // "Owners" are the topics, groups and brokers for which the key is set.
+    // "Owners" are the topics, groups and brokers for which the key is set. `some_of` names the first few of them.
     let finding = |((key, is_unknown), (error, owners)): ((&str, bool), (ConfigError, BTreeSet<String>))| {
         let owners = some_of(&Vec::from_iter(owners));
         if is_unknown {
@@ -38,7 +40,7 @@ pub(super) fn keys<'a>(resources: impl Iterator<Item = (&'a ConfigResource, &'a 
 
 /// Who has set this entry and what is wrong with it, if it is stored in the metadata log.
 fn check(name: &str, entry: &ConfigEntry) -> Option<(String, ConfigError)> {
-    // Vltava shows a topic's history as read-only entries.
+    // Vltava shows a topic's history of restores and mirrors as read-only entries, which no user has set.
     if entry.name.starts_with("vltava.") {
         return None;
     }
@@ -67,9 +69,9 @@ fn replacement(key: &str) -> String {
     }
 }
 
-/// Apache Kafka accepts a host name as an `ip` entity.
-/// This warns of such quotas.
+/// Warns of quotas whose `ip` entity is a host name, which Apache Kafka accepts.
 pub(super) fn host_quotas<'a>(entities: impl Iterator<Item = &'a QuotaEntity>) -> Option<Finding> {
+    // An entity without a name is the default for all addresses.
     let addresses = entities.filter_map(|entity| entity.0.get(&QuotaEntityKind::Ip)?.as_ref());
     let hosts: Vec<&String> = addresses.filter(|address| address.parse::<IpAddr>().is_err()).collect();
     let finding = Finding::warning("host-quotas", format!("connection quotas name hosts: {}", some_of(&hosts)))

@@ -24,13 +24,16 @@ pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
     (!topics.is_empty()).then_some(finding)
 }
 
-/// Applies the node's own rules to the values that are visible, and to those that the hidden keys imply.
-/// The result is the error with which a Vltava node would reject them, if any.
+/// The error with which a Vltava node would reject this Apache Kafka broker's settings for tiered storage, if any.
+/// Vltava reads only the segments of Aiven's plug-in, and only if they are neither encrypted nor stored as Iceberg
+/// tables.
 fn obstacle(configs: &[ConfigEntry]) -> Option<ConfigError> {
+    // These are Kafka's own keys, which name the plug-in's classes. A key that is unset or hidden has no value.
     let visible = configs.iter().filter(|entry| entry.name.starts_with("remote.log."));
     let mut pairs: BTreeMap<_, _> =
         visible.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect();
-    // If a key that ends in the first text is present, its sibling key is assumed to have the given value.
+    // The plug-in's values are hidden, but the presence of a key shows that a feature is in use. If a key ends in the
+    // first text, the key with the same prefix and the second text is assumed to have the third as its value.
     let implications = [
         ("encryption.key.pair.id", "encryption.enabled", "true"),
         ("iceberg.catalog.class", "segment.format", "iceberg"),

@@ -1,4 +1,5 @@
-//! What a migration must know about OAuth: the options of Strimzi's validator, and ACLs for groups.
+//! What a migration between Apache Kafka and Vltava must know about OAuth: the options of Strimzi's token validator,
+//! and ACLs for the groups in a token. During a migration, a cluster has brokers of both kinds.
 
 use security::strimzi;
 use terminal::exit::Failure;
@@ -7,6 +8,7 @@ use vltava_client::{Acl, AclFilter, Admin, ConfigEntry};
 
 use crate::cluster::findings::{Finding, Severity, named};
 
+/// Vltava's broker config that names the token's claim with a principal's groups.
 const GROUPS_CLAIM: &str = "vltava.acl.groups.claim";
 
 /// Checks the brokers' OAuth settings. A broker whose settings could not be read has no entries.
@@ -17,15 +19,18 @@ pub(super) async fn findings(admin: &Admin, brokers: &[(NodeId, &[ConfigEntry])]
     };
     // Apache Kafka shows no value for a key that it does not know, so these are the brokers that run Vltava.
     let vltava = brokers_with(&|key, value| key == "vltava.durability" && !value.is_empty());
+    // These brokers name Strimzi's validator class as a SASL callback handler.
     let mut strimzi = brokers_with(&|_, value| value == strimzi::VALIDATOR);
     // A broker that runs Vltava has already accepted the validator's options.
     strimzi.retain(|id| !vltava.contains(id));
     let mut findings = Vec::from_iter(strimzi_options(strimzi));
 
-    // These brokers apply ACLs for `Group:` principals, which only Vltava does.
+    // These brokers apply ACLs for `Group:` principals, which only Vltava does. If there is none, such ACLs have no
+    // effect today, so a broker that runs Apache Kafka changes nothing.
     let applying = brokers_with(&|key, value| key == GROUPS_CLAIM && !value.is_empty());
     if !applying.is_empty() {
         let acls = match admin.describe_acls(&AclFilter::default()).await {
+            // A cluster without an authorizer has no ACLs.
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Vec::new(),
             acls => acls?,
         };
@@ -42,7 +47,8 @@ fn strimzi_options(nodes: Vec<NodeId>) -> Option<Finding> {
     (!nodes.is_empty()).then(|| finding.nodes(nodes))
 }
 
-/// `ignoring` are the brokers that ignore groups already.
+/// The finding about ACLs for `Group:` principals, if there are any. `ignoring` are the brokers that already ignore
+/// them.
 fn group_acls(acls: &[Acl], ignoring: Vec<NodeId>) -> Option<Finding> {
     let count = acls.iter().filter(|acl| acl.principal().is_some_and(|principal| principal.is_group())).count();
     let denials = acls.iter().filter(|acl| acl.denied_group().is_some()).count();

@@ -4,6 +4,7 @@ use crate::csv::Cell;
 
 /// The items of an array with one dimension. `None` among them is null.
 /// The outer `None` means that the text is not such an array.
+/// A `Cell` keeps whether the item had quotes, which can tell text from a number.
 pub(super) fn items(text: &str) -> Option<Vec<Option<Cell<'_>>>> {
     // The opening bracket tells PostgreSQL's notation from Python's, with their quotes and their word for null.
     let (mut rest, quotes, null): (_, &[char], _) = match text.split_at_checked(1)? {
@@ -20,7 +21,8 @@ pub(super) fn items(text: &str) -> Option<Vec<Option<Cell<'_>>>> {
         } else {
             let (word, after) = rest.split_at(rest.find(',').unwrap_or(rest.len()));
             let word = word.trim_end();
-            // NumPy separates its items by spaces, and a bracket starts another dimension.
+            // These mark a form that is not supported: a bracket starts another dimension, NumPy separates its items by
+            // spaces, and PostgreSQL quotes each item that has a quote or a backslash.
             if word.is_empty() || word.contains(['{', '[', '"', '\\', ' ']) {
                 return None;
             }

@@ -65,7 +65,8 @@ pub(crate) enum Escape {
 }
 
 impl Notation {
-    /// Whether a cell is this JSON number with the marks that a flag has declared. A comma may be why it has quotes.
+    /// Whether a cell is this JSON number, written with the marks that a flag has declared. A cell with quotes counts
+    /// only if it has a comma, which explains them, and if the file does not reserve quotes for text.
     fn is_marked_number(&self, cell: &Cell<'_>, json: &str) -> bool {
         let plain = match (self.decimal_comma, self.decimal_point) {
             (true, _) => cell.text.replace('.', "").replace(',', "."),
@@ -239,8 +240,9 @@ impl Field {
         notes: &mut Notes,
     ) -> Result<Option<Cow<'c, str>>, String> {
         let text_type = self.text_type();
-        // An export has such a cell for a record that is older than the field.
-        // If all text has quotes, an empty cell without them has no value at all.
+        // If all text has quotes, an empty cell without them has no value at all. `consume --csv` writes such a cell
+        // for a record that is older than the field. The field is then left out, so that it gets the schema's default.
+        // An optional field takes the cell as null below.
         let is_missing = notation.quotes_text && !cell.is_quoted && cell.text.is_empty();
         if is_missing && self.absence == Absence::Default && !self.is_optional() {
             notes.add("an empty cell without quotes gets the field's default");
@@ -257,7 +259,9 @@ impl Field {
             };
         }
 
-        // Of a union, the branch that takes the cell as it is written wins. Beside text, no other one counts.
+        // Of a union's branches, the first one that takes the cell as it is written wins. If the field also takes text,
+        // a branch that would change the cell, such as `007` to `7`, loses to the text. The exception is a number with
+        // the separators that `--decimal-comma` or `--decimal-point` has declared.
         let is_as_written =
             |json: &str| json == cell.text || (notation.decimal_comma && json == cell.text.replace(',', "."));
         // The first result that differs from the cell's text, and the first error. They count only if the field takes
@@ -266,7 +270,7 @@ impl Field {
         let mut first_error = None;
         for kind in self.types.iter().filter(|kind| !matches!(kind, Type::Text | Type::Bytes { .. })) {
             match kind.json(cell.text.trim(), notation, notes) {
-                // Beside text, only JSON is a structure.
+                // If the field also takes text, only a cell that is written in JSON becomes an array or an object.
                 Ok(json) if json.starts_with(['{', '[']) && text_type.is_some() => {
                     if structure(cell.text.trim()).is_ok_and(|written| written == json) {
                         notes.add("a cell with a JSON array or object is sent as one, and not as text");
@@ -411,6 +415,7 @@ fn list(item: &Field, text: &str, notation: &Notation, notes: &mut Notes) -> Res
     let notation = Notation { decimal_point: true, decimal_comma: false, null: None, ..notation.clone() };
     let mut items = Vec::new();
     for cell in &cells {
+        // An item that is `None` is the array's null. It becomes `null`, as does an item that `json` leaves out.
         let json = cell.as_ref().map(|cell| item.json(cell, &notation, notes)).transpose();
         items.push(json.map_err(|why| format!("has a wrong item: {why}"))?.flatten().unwrap_or("null".into()));
     }

@@ -1,4 +1,5 @@
-//! Numbers as programs write them into cells. They keep their digits, and one with two meanings is an error.
+//! Numbers as programs write them into the cells of a CSV file. They keep their digits, and one with two meanings is
+//! an error.
 
 use super::Notation;
 
@@ -21,12 +22,13 @@ pub(super) struct Number<'a> {
     suffix: &'a str,
     /// True if it is written as JSON writes it.
     pub(super) is_json: bool,
-    /// True for `25.000` without an option. That is 25 only where a fraction is expected.
+    /// True for `25.000` if no flag declares the decimal mark. `to_json` takes it for 25, and `to_integer` rejects it.
     may_be_thousands: bool,
 }
 
 impl<'a> Number<'a> {
-    /// The error continues a sentence about the cell.
+    /// Parses a cell. `notation` has the flags `--decimal-comma` and `--decimal-point`, and says whether semicolons
+    /// separate the file's cells. The error is a predicate such as "is not a number", for a sentence about the cell.
     pub(super) fn parse(text: &'a str, notation: &Notation) -> Result<Number<'a>, String> {
         let invalid = || {
             let has_other_marks = text.contains(',') || text.matches('.').count() > 1;
@@ -74,7 +76,7 @@ impl<'a> Number<'a> {
             true => whole.trim_start_matches('0').into(),
             false => without_groups(whole).ok_or_else(invalid)?.into(),
         };
-        // A number with an exponent has no thousands separator.
+        // With an exponent, as in `1.234e5`, the point can only be the decimal mark, so `may_be_thousands` is cleared.
         Ok(Number {
             is_negative: text.starts_with(['-', '−']),
             whole,

@@ -1,4 +1,7 @@
 //! Dates and times in cells, and the numbers that cannot be meant as one.
+//!
+//! A `Notation` has the flags that say how a file writes its values, such as `--date-format`. `Notes` collects the
+//! assumptions that were made about a column, each of which becomes one warning.
 
 use record_filter::WrittenTime;
 
@@ -8,7 +11,7 @@ use super::{Notation, Notes};
 /// In nanoseconds, as are all units here.
 pub(in crate::produce_consume) const MILLISECOND: i128 = 1_000_000;
 const DAY: i128 = 86_400_000 * MILLISECOND;
-/// The milliseconds from 1970 to 1973 and to 2200. Today's time in a neighbouring unit is outside.
+/// The milliseconds from 1970 to 1973 and to 2200. Today's time in seconds or in microseconds is outside.
 const PLAUSIBLE_MS: std::ops::Range<i128> = 100_000_000_000..7_258_118_400_000;
 pub(in crate::produce_consume) const AS_DATE: &str = "write it as a date, in pandas with to_json(date_format=\"iso\")";
 const FAR_TIME: &str = "a number is a time before 1740 or after 2199; check its unit";
@@ -142,7 +145,7 @@ impl TimeType {
             && text.bytes().all(|byte| byte.is_ascii_digit());
         let parsed = if is_count { None } else { self.parse(text, &notation.date_format) };
         let seconds = self.declared_seconds(text, notation);
-        // The parser of `%s` ends a day before the year 9999 does, and that day often stands for no end.
+        // `parse` rejects the last day of 9999 as `%s`, but that day often stands for "no end", so `seconds` covers it.
         let Some(time) = parsed.or_else(|| seconds.filter(|time| time.to_iso().is_some())) else {
             let time = self.read_count(text, notation, notes)?;
             if seconds.is_some() {
@@ -173,9 +176,11 @@ impl TimeType {
         Some(WrittenTime { nanos: i128::from(seconds) * 1_000 * MILLISECOND, has_zone: true })
     }
 
-    /// A number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
-    /// So only a timestamp is read as a count of the field's unit, and everything else gets an error with advice.
+    /// Reads a cell that matches no date format as a count of the field's unit since 1970. Only a timestamp is read
+    /// that way: a number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
+    /// Everything else gets an error with advice, which continues a sentence about the cell.
     fn read_count(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<WrittenTime, String> {
+        // `notation` has the file's decimal mark. A number with a fraction fails like any text that is no number.
         let number = Number::parse(text, notation).and_then(|number| number.to_integer());
         let (example, format) = match (self.kind, number) {
             (TimeKind::Instant | TimeKind::Local, Ok(number)) => {
@@ -186,7 +191,8 @@ impl TimeType {
                 }
                 return match self.doubt(number) {
                     None => Ok(time),
-                    // 9999-12-31 often stands for no end. Today's time in the next finer unit is beyond that.
+                    // A time up to the year 9999 gets only a warning, because 9999-12-31 often stands for "no end".
+                    // Today's time in a unit that is 1,000 times too fine lies beyond that year, so it still fails.
                     Some(_) if (time.nanos / MILLISECOND).abs() >= PLAUSIBLE_MS.end && time.to_iso().is_some() => {
                         notes.add(FAR_TIME);
                         Ok(time)

@@ -14,7 +14,7 @@ use super::unseen::Unseen;
 use crate::produce_consume::cells::{Field, Table, Type, quoted};
 use crate::produce_consume::json;
 
-/// More members than this are data, such as the keys of a map, and no columns.
+/// The maximum number of CSV columns for one spread. More members than this are data, such as the keys of a map.
 const MAX_MEMBERS: usize = 2_000;
 /// Each kind of warning is printed for at most this many columns.
 const MAX_WARNED_COLUMNS: usize = 5;
@@ -32,10 +32,11 @@ pub(super) struct Chosen {
     declared: BTreeMap<String, Field>,
     /// True once the CSV header is printed. The columns are then fixed.
     has_header: bool,
-    /// Programs rely on the quotes around the JSON numbers of plain fields. With `*`, `as` or `integer`, only text has
-    /// quotes, so that `produce` can tell the two apart.
+    /// Whether numbers and booleans from the key or the value get quotes in CSV, which programs rely on. It is false if
+    /// any field uses `*`, `as` or `integer`. Only text then has quotes, so that `produce` can tell the two apart.
     quotes_numbers: bool,
-    /// A file may be opened by a spreadsheet. It gets a byte-order mark, and apostrophes before formulas.
+    /// Whether the output is a file. A spreadsheet may open it, so it gets a byte-order mark, and apostrophes before
+    /// formulas.
     is_file: bool,
     /// The kinds of warning that were printed, each with its column.
     warned: BTreeSet<(&'static str, String)>,
@@ -92,7 +93,7 @@ impl Chosen {
     }
 
     /// Adds a column for each member that is new.
-    /// Fails if the header is already printed, or if the spread has `MAX_MEMBERS` columns.
+    /// Fails at a new member if the header is already printed, or if the spread has `MAX_MEMBERS` columns.
     pub(super) fn learn(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<(), Failure> {
         let mut has_grown = false;
         for (column, known) in self.typed.iter().zip(&mut self.members).filter(|(column, _)| column.is_spread()) {
@@ -242,12 +243,15 @@ impl Chosen {
 
     /// The CSV text of one cell. It warns if a spreadsheet would run the cell as a formula, or change its value.
     fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
+        // Whether the column is a record's whole key or value, and not a field within one.
         let is_whole = ["key", "value"].contains(&column.source());
         // `written` is the cell with its quotes, `text` is its content, and `is_changed` says whether a spreadsheet
         // would show something else.
         let (written, text, is_changed) = match cell {
             Cell::Missing | Cell::Null => return String::new(),
+            // Bytes are written as `{"base64": "…"}`.
             Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
+            // A time is padded to the digits of its declared type, so that all times of the column have one width.
             Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|digits| padded(&text, digits)) => {
                 return csv::quoted(&time);
             }
@@ -271,6 +275,7 @@ impl Chosen {
                     });
                     return cell;
                 }
+                // A pipe or a terminal gets the exact text, because a program would take the apostrophe for data.
                 (_, true) => {
                     self.warn("formulas", column, record, &|| {
                         "has text that a spreadsheet would run as a formula. Only in a file does it get an apostrophe \
@@ -328,6 +333,7 @@ impl Chosen {
 
     /// Warns of the fields that no record had, and names the columns whose warnings were left out.
     pub(super) fn finish(&self) {
+        // The argument is the warning's noun for the records that were observed.
         self.unseen.warn("printed record");
         for kind in self.warned.iter().map(|(kind, _)| *kind).collect::<BTreeSet<_>>() {
             let names: Vec<&str> =

@@ -19,6 +19,7 @@ pub(super) struct Held {
     /// How many of the newest records each topic keeps.
     newest: Option<usize>,
     is_sorted: bool,
+    /// The matching records in the order of their offsets. With `--current` it stays empty, and `keys` has the records.
     partitions: BTreeMap<TopicPartition, Vec<ConsumerRecord>>,
     /// For each topic and key, its last record in each partition.
     keys: BTreeMap<(Arc<str>, Bytes), Vec<Last>>,
@@ -77,8 +78,10 @@ impl Held {
         lasts.push(last);
     }
 
+    /// Returns the records to print. Unless `is_sorted` is set, they are ordered by topic and key for `--current`, and
+    /// oldest first for `newest`.
+    ///
     /// Within a partition, the offset decides which record is newer. Between partitions, the timestamp does.
-    /// Returns the records to print, in their order.
     pub(super) fn finish(mut self) -> Vec<ConsumerRecord> {
         if self.without_key > 0 {
             terminal::warn(&format!("--current leaves out {} without a key", counted(self.without_key, "record")));
@@ -99,7 +102,7 @@ impl Held {
             None => records.extend(self.partitions.into_values().flatten()),
             Some(count) => {
                 // The partitions are merged from their ends, newest first, and each topic keeps its first `count` of
-                // those.
+                // those. An empty partition has the lowest time, `None`, so the loop ends only when all are empty.
                 let mut taken: BTreeMap<Arc<str>, usize> = BTreeMap::new();
                 let last_time = |records: &&mut Vec<ConsumerRecord>| records.last().map(|record| record.timestamp_ms);
                 while let Some(record) = self.partitions.values_mut().max_by_key(last_time).and_then(Vec::pop) {
@@ -114,6 +117,7 @@ impl Held {
         }
 
         if self.is_sorted {
+            // Like `sort_by_key`, this sort is stable, so records with the same timestamp keep their order.
             records.shared_sort_by_key(|record| record.timestamp_ms);
         }
         records

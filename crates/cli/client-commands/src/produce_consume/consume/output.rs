@@ -14,6 +14,7 @@ use crate::produce_consume::template::Template;
 /// The fields of `--csv` without `--fields`.
 pub(super) const USUAL_FIELDS: &str = "partition,offset,timestamp,key,value";
 
+/// The output format. `Chosen` has the columns that `--fields` selects.
 pub(super) enum Form {
     Template(Template),
     /// The whole record, as `produce --json-lines` reads it.
@@ -32,8 +33,9 @@ pub(super) struct Printer {
 impl Printer {
     /// With `is_raw`, which is `--raw`, nothing is decoded.
     pub(super) fn new(form: Form, settings: &Settings, is_raw: bool) -> Result<Printer, Failure> {
-        // `printed` says whether the form shows the key (0) and the value (1), since only those need decoding. The
-        // purpose decides whether a registry that the user has not named may decode for a pipe.
+        // `printed` says whether the form shows the key (0) and the value (1), since only those need decoding. Whole
+        // records in a pipe may be on their way to another topic, so with `Purpose::Records` they are decoded there
+        // only if the user has named a Schema Registry.
         let (printed, purpose) = match &form {
             Form::Template(template) => (template.prints(), Purpose::Records),
             Form::Json => ([true; 2], Purpose::Records),
@@ -54,11 +56,12 @@ impl Printer {
     pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
         let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
         let [key, value] = self.decoding.decode(record).await?;
-        // `new_table` has the schema's fields if the previous value had another schema.
+        // `new_table` has the schema's fields if the previous value had another schema. `declare` adds their columns.
         if let Some(table) = value.new_table() {
             chosen.declare(&table);
         }
-        // `or` gives the decoded JSON, or else the record's own bytes.
+        // `learn` adds a column for each new member of this record. `or` gives the decoded JSON, or else the record's
+        // own bytes.
         chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
     }
 
@@ -104,6 +107,9 @@ impl Printer {
                 output.extend_from_slice(terminal::json(chosen.json(record, &Fields::new(record, parts))).as_bytes());
             }
             Form::Csv(chosen) => {
+                // `new_table` has the schema's fields if the previous value had another schema. `declare` records their
+                // types. Until the header is printed, it also adds them as columns of `value.*`, so that a field which
+                // this record omits gets one too.
                 if let Some(table) = value.new_table() {
                     chosen.declare(&table);
                 }
@@ -117,6 +123,7 @@ impl Printer {
 
 /// The time, the position, the key, the value and the headers on one line.
 fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut Vec<u8>) {
+    // The text is empty for a record without a timestamp.
     let time = Some(record_filter::time::format(record.timestamp_ms)).filter(|time| !time.is_empty());
     let start = format!("{}  {}@{}", time.as_deref().unwrap_or("(no time)"), record.partition, record.offset);
     output.extend_from_slice(start.as_bytes());
@@ -137,6 +144,7 @@ fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut 
 /// Appends bytes that look like a binary integer as a number with its width, such as `7 (int32)`, and others as escaped
 /// text.
 fn append(output: &mut Vec<u8>, bytes: &[u8]) {
+    // `integer` reads any 2, 4 or 8 bytes as a number. `is_integer` rules out those that look like text.
     match content::integer(bytes).filter(|_| chosen::is_integer(bytes)) {
         Some(integer) => output.extend_from_slice(format!("{integer} (int{})", 8 * bytes.len()).as_bytes()),
         None => terminal::append_escaped(output, bytes),

@@ -33,8 +33,10 @@ pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<St
     }
 
     let mut pairs = settings.pairs.clone();
+    // `pairs` are the client's properties. Unless the user has set a timeout, `default` sets one that is shorter than
+    // Kafka's minute, because a person is waiting.
     default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
-    // The consumer reports the warnings about keys.
+    // The warnings about keys are dropped, because the consumer reports them.
     let (config, _) = AdminConfig::from_properties(pairs).map_err(Failure::usage)?;
     let existing = block_on(async { Ok(settings.admin(config.client)?.list_topics().await?) })?;
 
@@ -44,6 +46,7 @@ pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<St
             topics.push(argument.clone());
             continue;
         }
+        // Only a pattern that starts with `^_` matches internal topics.
         let matches = matching(argument, &existing)?;
         if matches.is_empty() {
             return Err(no_match(argument));

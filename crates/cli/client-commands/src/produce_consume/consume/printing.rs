@@ -30,33 +30,40 @@ impl Consume {
         printer: &mut Printer,
     ) -> Result<Outcome, Failure> {
         let commits = self.group_to_join(&config).is_some();
-        // A lookup is a command that filters, sorts or formats records. It reads only committed ones by default.
+        // A lookup is a command that filters, sorts or formats records. It reads only committed ones by default, so an
+        // open transaction would silently shorten its result.
         if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() {
             let wait = await_open_transactions(consumer.admin().clone(), self.partitions(consumer.admin()).await?);
             // With `--follow`, the command would miss the records that arrive during the wait, so it waits in the
             // background.
             if self.follow { drop(tokio::spawn(wait)) } else { wait.await }
         }
-        // `ends` says where the reading stops.
+        // This moves the consumer to its first record. `ends` says where the reading stops.
         let (consumer, mut ends) = self.begin(consumer, config.clone(), selector).await?;
 
-        // A key moves to another partition when the topic grows, so its newest records are chosen across all
-        // partitions.
+        // With `--key`, `--last N` selects the key's newest N records across all partitions, because a key moves to
+        // another partition when the topic grows.
         let newest = self.last.filter(|_| self.key.is_some() && !self.follow);
+        // With `--current` (the newest record of each key), `newest` or `--sort`, all records are read before any is
+        // printed.
         if let Some(held) = Held::new(self.current, newest, self.sort) {
             return print_held(consumer, ends, held, selector, printer).await;
         }
 
-        // A survey is a first pass that collects the CSV columns of `value.*`. A group or `--follow` cannot read twice.
+        // A survey is a first pass that collects the members of the values, which become the CSV columns of `value.*`.
+        // A group or `--follow` cannot read twice.
         let is_surveyed = printer.needs_survey() && !commits && !self.follow;
         if is_surveyed {
-            // Both passes end at the same offsets.
+            // `at_present_end` ends a partition at the end offset that it has when it is first read. Both passes must
+            // end at the same offsets, so they are stored in `ends` here.
             if ends.at_present_end {
                 reading::look_for_ends(&consumer, &mut ends).await?;
             }
             survey(&consumer, config, ends.clone(), selector, printer).await?;
         }
 
+        // Only CSV has a header. If it needs a survey and had none, it is printed later, with the first record's
+        // members.
         printer.print_header(is_surveyed)?;
         let is_filtered = self.is_filtered();
         let mut count = 0;
@@ -67,6 +74,7 @@ impl Consume {
             } else if !selector.accepts(record).await? {
                 return Ok(false);
             }
+            // Only the records of a share group have a delivery count.
             let delivery_count = None;
             printer.print(record, delivery_count, output).await.map(|()| true)
         })
@@ -97,6 +105,7 @@ async fn survey(
         Ok(is_match)
     });
     complete(outcome.await?)?;
+    // The printing pass counts the records that are read and matched from zero.
     selector.restart();
     Ok(())
 }
@@ -125,11 +134,13 @@ async fn print_held(
         }
     }
 
+    // All columns are known, so a CSV header need not wait for the first record.
     let is_surveyed = true;
     printer.print_header(is_surveyed)?;
     // `stop.asked()` completes on Ctrl-C or SIGTERM.
     let mut stop = Stop::new()?;
     let mut output = Vec::new();
+    // Only the records of a share group have a delivery count.
     let delivery_count = None;
     for (number, record) in (1..).zip(&records) {
         printer.print(record, delivery_count, &mut output).await?;

@@ -42,7 +42,7 @@ impl Selector {
     /// `is_raw` is `--raw`.
     pub(super) fn new(filter: Filter, settings: &Settings, is_raw: bool) -> Result<Selector, Failure> {
         // A path selects nothing in the wire format, so it needs decoding even if the output is raw.
-        // Part 0 is the key, and part 1 is the value.
+        // Part 0 is the key, and part 1 is the value. `reads` says for each whether the filter looks at it.
         let is_decoded =
             |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|path| path.reads(part)));
         let decoding = Decoding::new(settings, [0, 1].map(is_decoded), Purpose::Filter)?;
@@ -51,7 +51,8 @@ impl Selector {
         Ok(Selector { filter, decoding, unseen, may_miss_nulls, read: 0, matched: 0, shows_progress: true })
     }
 
-    /// Whether the record matches the filter. It also counts the record, and shows the progress.
+    /// Whether the record matches the filter. Unless the filter is empty, this also counts the record, and shows the
+    /// progress. It fails only if the Schema Registry does.
     pub(in crate::produce_consume) async fn accepts(&mut self, record: &ConsumerRecord) -> Result<bool, Failure> {
         if self.filter.is_empty() {
             return Ok(true);
@@ -61,8 +62,11 @@ impl Selector {
         let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
         let is_match = self.filter.accepts(record, parts);
 
+        // `Fields` looks up the filter's paths in this record, and `observe` removes those that it has from `unseen`.
         let fields = Fields::new(record, parts);
         self.unseen.observe(&fields);
+        // The filter tests for null, and the record lacks one of its fields. The user may have expected a match,
+        // because Protobuf omits a field that is not set.
         if self.may_miss_nulls
             && !is_match
             && self.filter.paths().iter().any(|path| fields.typed_cell(path) == Cell::Missing)
@@ -73,7 +77,7 @@ impl Selector {
         self.read += 1;
         self.matched += u64::from(is_match);
 
-        // From the first match on, records may appear on the same terminal as the progress line.
+        // From the first match on, records may appear on the same terminal as the progress line, even through a pipe.
         if is_match && self.matched == 1 && !terminal::output_is_file() {
             self.end_progress();
         }
@@ -99,6 +103,7 @@ impl Selector {
 
     /// Warns of paths that no record had, and says if nothing matched. An empty output could also mean an empty topic.
     pub(super) fn note_if_none_matched(&self) {
+        // The text names the records that were examined, for the wording of the warning.
         self.unseen.warn("record that the filter has read");
         if self.read > 0 && self.matched == 0 {
             terminal::note(&format!("no match in {}", counted(self.read, "record")));

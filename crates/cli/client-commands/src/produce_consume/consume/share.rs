@@ -17,6 +17,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consume {
     /// Reads as a member of a share group. `print` appends a record to the output, and returns how to acknowledge it.
+    /// Without `--follow`, it ends when the group has no lag left, or after `IDLE_TIMEOUT` without a record.
     pub(super) async fn read_shared(
         &self,
         settings: &Settings,
@@ -26,7 +27,7 @@ impl Consume {
         let admin = settings.admin(config.client.clone())?;
         let group = config.group_id.clone();
         let partitions = self.partitions(&admin).await?;
-        // A group that has no lag in any partition counts as new.
+        // The lags are read before this member joins. A group counts as new if its lag is unknown in every partition.
         let is_new = lags(&admin, &group, &partitions).await.iter().all(Option::is_none);
         let mut consumer = ShareConsumer::new(config)?;
         consumer.subscribe(&self.topics);
@@ -48,7 +49,9 @@ impl Consume {
             }
         };
 
+        // This polls and prints until `self.count` records are printed, a stop signal arrives, or `is_idle` ends it.
         let outcome = sharing::run(consumer, self.count, is_idle, print).await?;
+        // `outcome.idle` means that the command has ended because no more records arrived.
         if is_new && outcome.idle && outcome.printed == 0 {
             terminal::warn(
                 "no records: by default a new share group starts at the latest offset; `vltava groups reset-offsets` \
@@ -67,7 +70,8 @@ impl Consume {
             ));
         }
         let mut pairs = settings.pairs.clone();
-        // Profiles and files also serve other commands, so only an explicit key of consumer groups is an error.
+        // `rejects` selects the keys that a share consumer does not accept. Profiles and files also serve other
+        // commands, so such a key is dropped unless it comes from `--set`. It then causes an error below.
         pairs.retain(|(key, _)| !ShareConsumerConfig::rejects(key) || pairs::value(&self.set, key).is_some());
         if let Some(group) = &self.group {
             set(&mut pairs, "group.id", group);

@@ -8,7 +8,7 @@ use record_filter::{Cell, Column, Fields};
 const SAMPLED_RECORDS: u64 = 20;
 
 pub(super) struct Unseen {
-    /// The columns that no observed record has had so far.
+    /// The columns, each a field that the user has named, that no observed record has had so far.
     columns: Vec<Column>,
     /// The fields that the first records have, from which the warning suggests one.
     known_paths: BTreeSet<String>,
@@ -29,18 +29,20 @@ impl Unseen {
         }
     }
 
-    /// `records` names those that were observed, in the singular.
+    /// Warns of each column that no record had, and suggests a similar field. `records` is what the message calls the
+    /// observed records, in the singular.
     pub(super) fn warn(&self, records: &str) {
         // A path that differs only in case and punctuation is the best suggestion. The next best is one within a few
         // edits.
         let letters = |path: &str| path.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "");
-        // Without any record, nothing shows that a field is misspelt.
+        // Without any record, nothing shows that a field is misspelt. `source` is the field's path as it was typed.
         let names: BTreeSet<&str> = self.columns.iter().filter(|_| self.records > 0).map(Column::source).collect();
         for name in names {
             let known = || self.known_paths.iter().map(String::as_str);
             let nearest =
                 known().find(|path| letters(path) == letters(name)).or_else(|| config::nearest_of(known(), name));
             let guess = nearest.map(|path| format!("; did you mean {path}?")).unwrap_or_default();
+            // The suggestion comes from a record, so `visible` escapes its control characters.
             terminal::warn(&terminal::visible(&format!("no {records} has {name}{guess}")));
         }
     }

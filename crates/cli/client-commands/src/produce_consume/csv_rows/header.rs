@@ -1,4 +1,6 @@
 //! Finds the header of a CSV file below its title, and the delimiter in it.
+//!
+//! A title consists of the lines with one cell above the header, such as the name of a report or `#` comments.
 
 use std::io;
 
@@ -19,13 +21,15 @@ const MAX_LINES_ABOVE_HEADER: usize = 1_000;
 
 impl CsvRows<'_> {
     /// Finds the delimiter, and drops the lines above the header: `sep=`, and a title.
-    /// The lines that it has read and not dropped go back to `lines.ahead`, so the next line read is the header.
+    /// The lines that it has read and not dropped go back to `lines.ahead`, the queue that `lines.next` reads before
+    /// the input. So the next line read is the header.
     pub(super) fn skip_to_header(&mut self) -> io::Result<()> {
         let mut named_delimiter = None;
         // The lines before the header, with their numbers. They are a title, or else the rows of a file with one
         // column.
         let mut above: Vec<(u64, String)> = Vec::new();
-        // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
+        // Whether the last of those lines looks like the end of a title: it is empty, it is a `#` comment, or a
+        // spreadsheet has filled its row with delimiters.
         let mut is_title = false;
         let mut one_cell_lines = 0;
 
@@ -35,12 +39,14 @@ impl CsvRows<'_> {
             && let Some((line, text)) = self.lines.next()?
         {
             let content = text.trim_end_matches(['\n', '\r']);
+            // A first line such as `sep=;` names the delimiter.
             if let Some(delimiter) = csv::named_delimiter(content.trim_matches('"')).filter(|_| line == 1) {
                 named_delimiter = Some(delimiter);
                 continue;
             }
 
-            // The first name may have a line break, and the delimiters then follow it.
+            // The first column's name has an open quote, so it contains a line break. The delimiter cannot be chosen
+            // before the rest of the header is appended.
             if above.is_empty() && content.starts_with('"') && content.matches('"').count() % 2 == 1 {
                 let mut text = text;
                 self.add_lines_up_to_quote(line, &mut text)?;
@@ -52,10 +58,10 @@ impl CsvRows<'_> {
             let most_frequent =
                 DELIMITERS.into_iter().max_by_key(|delimiter| csv::count_delimiters(content, *delimiter));
             let delimiter = named_delimiter.or(most_frequent).unwrap_or(',');
-            // A line that cannot be split alone starts a header with a line break in a name.
-            // The result is the number of cells that have text. `true` trims the spaces around each cell.
+            // The number of cells that have text. `true` trims the spaces around each cell. `split` fails for
+            // invalid quoting, as when a quoted cell continues on the next line.
             let filled_cells = split(content, delimiter, true).map(|cells| match &cells[..] {
-                // The header of one series, whose index has no name.
+                // pandas and R write no name for the column of row names, so `,name` is a header of two columns.
                 [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
                 _ => cells.iter().filter(|cell| !cell.text.is_empty()).count(),
             });
@@ -63,7 +69,7 @@ impl CsvRows<'_> {
             match filled_cells {
                 Ok(0) => {
                     is_title = true;
-                    // In a file with one column, it is a row.
+                    // An empty line below a line with one cell is kept, because it is a row if the file has one column.
                     if one_cell_lines > 0 {
                         above.push((line, text));
                     }
@@ -73,13 +79,14 @@ impl CsvRows<'_> {
                     is_title = content.ends_with(delimiter) || content.starts_with('#');
                     above.push((line, text));
                 }
-                // A cell of the only column has a line break.
+                // The lines above do not look like a title, so the file has one column, and this cell has a line break.
                 Err(_) if !above.is_empty() && !is_title => {
                     above.push((line, text));
                     break;
                 }
-                // This is the header.
+                // This is the header. If it could not be split, one of its names may continue on the next line.
                 _ => {
+                    // The semicolons may be the real delimiters, with the commas inside the names.
                     if named_delimiter.is_none() && delimiter == ',' && csv::count_delimiters(content, ';') > 0 {
                         let advice = "the header is split at its commas, but also has semicolons; a first line `sep=;` \
                                       selects those";
@@ -92,7 +99,8 @@ impl CsvRows<'_> {
             }
         }
 
-        // No line has several cells, so the file has one column, and all these lines belong to it.
+        // No header with several cells was found within the limits, so the file has one column. The first of these
+        // lines is its header, and the others are rows.
         self.delimiter = named_delimiter.unwrap_or(',');
         self.lines.ahead.extend(above);
         Ok(())

@@ -12,6 +12,7 @@ pub(super) struct PhysicalLines<'a> {
     /// The maximum length of a line in bytes.
     pub(super) limit: usize,
     charset: Charset,
+    /// Prints a warning about the line with the given number.
     pub(super) warn: Warn<'a>,
     /// The lines that the search for the header has put back.
     pub(super) ahead: VecDeque<(u64, String)>,
@@ -51,7 +52,8 @@ impl<'a> PhysicalLines<'a> {
             }
         }
 
-        // DOS ends a file with SUB.
+        // DOS ends a file with the byte SUB. Only the last line can end with it, because all others end with a line
+        // break.
         bytes.pop_if(|last| *last == 0x1a);
         if bytes.is_empty() {
             return Ok(None);
@@ -60,7 +62,8 @@ impl<'a> PhysicalLines<'a> {
         if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
             return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
         }
-        // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
+        // Bytes that are not UTF-8 are read as Windows-1252 with a warning. They are an error if `--encoding` was
+        // given, or if they are not valid Windows-1252 either.
         let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
         Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
     }

@@ -1,5 +1,6 @@
-//! Finds which of the records after a checkpoint are in the topic. Partitions are written independently, so these are
-//! not simply the next ones of the file.
+//! Finds which records of the file an interrupted `vltava produce` has written after its last checkpoint (its saved
+//! progress), so that the next run can skip them. Partitions are written independently, so these are not simply the
+//! next ones of the file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,9 +16,11 @@ const MAX_CANDIDATES: usize = 50_000;
 /// A record of the file that the earlier run may have written. Its `position` is its number in the input.
 struct Candidate {
     position: u64,
+    /// `None` if the producer's partitioner chooses it.
     partition: Option<i32>,
+    /// `None` if the record gets the time of its sending.
     timestamp_ms: Option<i64>,
-    /// A hash of the key and the partition. Records that share it are written in order.
+    /// A hash of the key and the partition, if the record has a key. Records that share it are written in order.
     lane: Option<u64>,
 }
 
@@ -30,7 +33,7 @@ pub(super) struct Arrivals {
     /// The position of the last candidate.
     last_position: u64,
     found: Positions,
-    /// The number of the topic's records that were seen.
+    /// The number of the topic's records that were seen. The caller derives from it how many matched no candidate.
     pub(super) seen: u64,
     /// For each lane, the highest position that was found in the topic.
     last_of_lane: BTreeMap<u64, u64>,
@@ -49,8 +52,8 @@ impl Arrivals {
         self.count < MAX_CANDIDATES
     }
 
-    /// Takes a record of the topic, which another producer may have written.
-    /// It marks the earliest candidate with the same content as found, if there is one.
+    /// Takes a record of the topic, which another producer may have written. It marks the earliest candidate with the
+    /// same content and a matching partition as found, and prefers one whose timestamp matches too.
     pub(super) fn see(&mut self, record: &ConsumerRecord) {
         self.seen += 1;
         let headers = record.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
@@ -58,7 +61,8 @@ impl Arrivals {
         let Some(equal) = self.missing.get_mut(&content) else { return };
         let fits =
             |candidate: &Candidate| candidate.partition.is_none_or(|partition| partition == record.partition.partition);
-        // The time only chooses among equal records, because the broker or `--timestamp 1h` can give another one.
+        // A different timestamp does not rule a candidate out. The broker may replace it (`LogAppendTime`), and a
+        // relative `--timestamp`, such as `1h`, gives another time in each run.
         let has_time = |candidate: &Candidate| {
             fits(candidate) && candidate.timestamp_ms.is_none_or(|time| time == record.timestamp_ms)
         };

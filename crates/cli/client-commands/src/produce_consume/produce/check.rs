@@ -28,9 +28,9 @@ pub(super) struct Checked {
     has_unread_rest: bool,
 }
 
-/// Checks the files that can be read twice. Without `stop` it is a dry run, which checks all input. That may block, so
-/// a signal keeps its default action.
-/// `records` turns lines into records, and `limits` has the topic's rules for them.
+/// Checks the files that can be read twice. `records` turns lines into records, and `limits` has the topic's rules for
+/// them. `stop` reports a signal such as Ctrl-C. A dry run passes `None`, and also checks pipes and standard input.
+/// Reading those may block, so there a signal keeps its default action, which ends the process.
 pub(super) fn run(
     source: &Source,
     reader: &Reader,
@@ -44,14 +44,16 @@ pub(super) fn run(
     let mut is_interrupted = false;
 
     for index in 0..source.len() {
+        // Standard input has no path. It and other streams are left unchecked, because reading would consume them.
         if !is_dry_run && source.path(index).is_none_or(is_stream) {
-            // The positions of the records behind a pipe are not known, so none counts as skipped.
+            // `skip` replaces the records to leave out, which `--skip-records` names by their numbers in the whole
+            // input. The numbers are unknown after an unread stream, so all later records are checked.
             records.skip(Positions::default());
             has_read_all = false;
             continue;
         }
 
-        // The closure returns whether to continue.
+        // A second thread reads and splits the file. The closure gets each line, and returns whether to continue.
         let read = reader.read_ahead(source, index, &mut |line| {
             if let Ok(line) = &line {
                 records.warn_of_broken_json(line);
@@ -59,10 +61,13 @@ pub(super) fn run(
             let error = match line.map(|line| records.next(line)) {
                 // The line is no record, or its record is skipped.
                 Ok(Ok(None)) => return true,
+                // `place` is the record's file and line, which `error` puts into the message.
                 Ok(Ok(Some((record, place)))) => limits.check(&record).err().map(|why| records.error(place, &why)),
+                // The line is not a valid record, is too long, or could not be read.
                 Ok(Err(error)) | Err(Unread::TooLong(error) | Unread::Failed(error)) => Some(error),
             };
             checked.count(error);
+            // `asked` completes once a signal has arrived, and `now_or_never` polls it without waiting.
             is_interrupted = checked.records.is_multiple_of(SIGNAL_INTERVAL)
                 && stop.as_mut().is_some_and(|stop| stop.asked().now_or_never().is_some());
             !is_interrupted
@@ -78,7 +83,8 @@ pub(super) fn run(
         }
     }
 
-    // A name of `--skip-column` that no value has counts as misspelt only if every value was read.
+    // `unseen_columns` has an error for each name in `--skip-column` that no JSON value had as a member. Such a name
+    // counts as misspelt only if every value was read.
     if has_read_all && checked.errors.is_empty() {
         checked.errors.extend(records.unseen_columns());
     }

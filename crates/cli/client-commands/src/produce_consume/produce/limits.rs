@@ -1,4 +1,4 @@
-//! What the producer and the brokers would reject, and the warning of records that retention soon deletes.
+//! Checks records against the limits of the producer and the brokers, and warns if retention would soon delete them.
 
 use std::cell::Cell;
 
@@ -14,7 +14,7 @@ use crate::produce_consume::sending::{never_created, no_partition};
 /// An upper bound on what a batch adds to the bytes of a record, and of each of its headers.
 const OVERHEAD_BYTES: usize = 100;
 
-/// A limit that the caller may not see is absent, and only the broker checks it.
+/// The limits for the records of one topic. One that the user may not read is absent, and only the broker checks it.
 pub(super) struct Limits {
     topic: String,
     /// When these limits were looked up, in milliseconds since 1970.
@@ -37,7 +37,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Those of the topic, or if it does not exist, those that it would be created with.
+    /// Looks up the limits of the topic, or if it does not exist, those that it would be created with. A failed
+    /// request leaves the limits that depend on it absent.
     pub(super) async fn of(admin: &Admin, topic: &str, config: &ProducerConfig) -> Limits {
         let mut unknown = None;
         let mut partitions = None;
@@ -84,7 +85,9 @@ impl Limits {
             .or_else(|| Some(number("retention.minutes")? * 60_000))
             .or_else(|| Some(number("retention.hours")? * 3_600_000))
             .filter(|ms| *ms >= 0 && keeps_times && policy.contains("delete"));
+        // The first is the topic's key, and the second is the broker's key for the same limit.
         let max_message_bytes = number("max.message.bytes").or_else(|| number("message.max.bytes"));
+        // If the broker's configuration cannot be read, automatic creation counts as enabled, which is Kafka's default.
         let would_be_created = is_missing.then(|| exact("auto.create.topics.enable") != Some("false"));
         let new_partitions = number("num.partitions").filter(|_| would_be_created == Some(true));
 
@@ -113,7 +116,7 @@ impl Limits {
         }
     }
 
-    /// Reports what sending would find out about the topic.
+    /// Warns if the topic is missing and would be created, and fails if it would not be created.
     pub(super) fn check_topic(&self) -> Result<(), String> {
         let topic = &self.topic;
         match self.would_be_created {
@@ -201,6 +204,7 @@ impl Limits {
             return Err(format!("{cause}; first run `vltava topics create {topic} --config retention.ms=-1`"));
         }
         self.retained_from_ms.take();
+        // Erase the progress line, so that the warning has a line of its own.
         terminal::end_progress();
         terminal::warn(&format!(
             "{cause}; to keep it, run `vltava configs alter --topic {topic} --set retention.ms=-1`"

@@ -26,12 +26,13 @@ pub(super) enum Placement {
 }
 
 impl Placement {
-    /// Reads the topic's first records. Without the permission for that, it is the producer's own.
+    /// Infers the placement from the topic's first records. It is `Murmur2` if they cannot be read, and also, with a
+    /// warning, if their keys fit neither placement.
     pub(super) async fn of(admin: &Admin, client: &ClientConfig, topic: &str, partitions: usize) -> Placement {
         let mut keys = BTreeSet::new();
-        // A part of the sample is still evidence.
+        // After a timeout or a failure, the keys that were read until then are still used.
         let _ = tokio::time::timeout(SAMPLE_TIMEOUT, sample(admin, client, topic, &mut keys)).await;
-        // `partition_for_key` is Murmur2. An empty sample passes too.
+        // `partition_for_key` is Murmur2. An empty sample passes too. `partitions` is the topic's partition count.
         if keys.iter().all(|(key, partition)| partition_for_key(key, partitions) == *partition) {
             return Placement::Murmur2;
         }
@@ -57,6 +58,7 @@ impl Placement {
 /// Adds the keys of the topic's first records to `keys`, each with its partition. `None` if the topic ends or a request
 /// fails before the sample is full.
 async fn sample(admin: &Admin, client: &ClientConfig, topic: &str, keys: &mut BTreeSet<(Bytes, i32)>) -> Option<()> {
+    // The dropped value is the topic id. Partitions whose leader does not respond are left out.
     let (_, starts) = progress::offsets(admin, topic, OffsetSpec::Earliest).await?;
     let starts = starts.into_iter().map(|(number, start)| (TopicPartition::new(topic, number), start));
     let mut reader = TopicReader::new(client.clone(), starts.collect()).await.ok()?;

@@ -20,7 +20,7 @@ use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
 use crate::produce_consume::positions::Positions;
 
-/// Each save writes their hashes again.
+/// The maximum length of `Checkpoint::files`. It is limited because each save writes the whole list again.
 const MAX_LISTED_FILES: usize = 100;
 
 /// An offset for each partition, by its number.
@@ -41,7 +41,8 @@ pub(super) struct Checkpoint {
     pub(super) skipped: Positions,
     /// The skipped and the acknowledged records.
     pub(super) done: Positions,
-    /// The same at the end of a run that has left records unacknowledged. It counts if they cannot be looked up.
+    /// The skipped and acknowledged records at the end of a run that has left others unacknowledged. The next run uses
+    /// this list if its search of the topic finds fewer.
     pub(super) acknowledged: Positions,
     /// The end offsets before the first record of the files.
     pub(super) starts: Offsets,
@@ -88,7 +89,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// `None` if there is no writable directory, or if a running command sends the same files.
+    /// Opens and locks the checkpoint's file for sending `files` to `topic`. Returns `None` if one of `files` cannot be
+    /// read, if there is no writable directory, or if a running command holds the lock.
     /// The new checkpoint has only the hashes of this run. `earlier` reads the saved one.
     pub(super) fn open(brokers: &[String], topic: &str, files: &[PathBuf]) -> Option<Progress> {
         // `name` identifies the cluster, the topic and all paths, and names the checkpoint's file. `version` covers the
@@ -108,6 +110,8 @@ impl Progress {
             hash_content(path, &mut version).ok()?;
         }
 
+        // The hash lets a later run recognize the same command. `--skip-records` is compared separately, through
+        // `Checkpoint::skipped`.
         let mut command = SipHasher13::new();
         let mut words = std::env::args_os().skip(1);
         while let Some(word) = words.next() {
@@ -121,6 +125,7 @@ impl Progress {
 
         let directory = directory()?;
         let path = directory.join(format!("{:016x}.json", name.finish()));
+        // If this exact list has no checkpoint, that of an unfinished run with a file in common is used.
         let path = if path.exists() { path } else { with_common_file(&directory, &listed).unwrap_or(path) };
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path).ok()?;
         // The lock lasts as long as the file is open.

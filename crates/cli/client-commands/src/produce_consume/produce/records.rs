@@ -17,8 +17,9 @@ pub(super) type FileLine = (usize, u64);
 /// Where the JSON of a key or a value comes from. This decides which of its fields are checked for likely mistakes.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Origin {
+    /// The input itself, such as a line or a file. This is also the origin of input that is not JSON.
     Json,
-    /// Its cells have been checked, apart from the JSON in them.
+    /// A CSV row. Its cells have been checked, apart from the JSON in them.
     Row,
     /// `consume` has decoded it, so it is a copy of what was stored.
     Copy,
@@ -36,7 +37,7 @@ pub(super) struct Records<'a> {
     /// The assumptions about those members, each of which gets one warning.
     notes: Notes,
     skipped: Positions,
-    /// The members to leave out that no JSON value has had. `None` before the first one.
+    /// The names in `--skip-column` that no JSON value has had as a member so far. `None` before the first value.
     unseen: Option<Vec<String>>,
     /// The number of records that were read, with the skipped and the invalid ones.
     pub(super) position: u64,
@@ -84,7 +85,8 @@ impl<'a> Records<'a> {
             self.warn_of_other_form(&line);
         }
         let is_separated = self.format.key || self.format.headers;
-        // A blank line has no separator, so it is no record.
+        // A blank line that lacks the required separator is no record. If no separator is required, it is an empty
+        // value.
         if is_separated && line.bytes.trim_ascii().is_empty() && self.format.record(&line.bytes, line.number).is_err() {
             return Ok(None);
         }
@@ -99,9 +101,12 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         let flags = self.flags;
-        // The CSV reader has applied the column flags itself, and a tombstone has no members.
+        // `names_columns` is true if a flag such as `--key-column` names a member. The CSV reader has applied these
+        // flags itself, and a tombstone has no members.
         if !flags.csv && flags.columns.names_columns() && record.value.is_some() {
             let unseen = self.unseen.get_or_insert_with(|| flags.columns.skip_column.clone());
+            // This moves the named members into the key, the timestamp or the partition, or drops them. It removes each
+            // name that it finds from `unseen`.
             self.mapping
                 .apply_to_object(&mut record, unseen, &mut self.notes)
                 .map_err(|why| self.error(place, &why))?;
@@ -111,6 +116,8 @@ impl<'a> Records<'a> {
         }
 
         let warn = |message: &str| terminal::warn(&self.error(place, message));
+        // `apply` encodes the key and the value if they have a schema. `notation` has the flags that say how the input
+        // writes nulls, numbers and times.
         let encoded = self.encoding.apply(self.completed(record), origin, &self.mapping.flags.notation, &warn);
         encoded.map(|record| Some((record, place))).map_err(|why| self.error(place, &why))
     }
@@ -136,6 +143,7 @@ impl<'a> Records<'a> {
         if self.flags.json_lines {
             return json::to_record(&line.bytes, self.encoding).map_err(|why| self.error(place, &why));
         }
+        // The format's error already has the line number.
         let record = self.format.record(&line.bytes, line.number).map_err(|why| self.in_file(line.file, why))?;
         Ok((record, Origin::Json))
     }

@@ -2,7 +2,7 @@
 //!
 //! Each run saves a `Checkpoint`. Its `done` lists the records that are skipped or acknowledged, and `unlisted_from`
 //! has the offsets from which the topic may have further ones. `command` and `version` are hashes of the arguments and
-//! of the files' content.
+//! of the files' content. `files` has hashes of their paths, and `schemas` the schema ids of the key and the value.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,6 +48,7 @@ impl Resumption<'_> {
             return Ok(());
         }
 
+        // This gives the topic's id and its log start offsets, or `None` if the topic cannot be described.
         let Some((id, log_starts)) = progress::offsets(&self.admin, topic, OffsetSpec::Earliest).await else {
             // Without a response, the topic may still exist.
             let topics = self.admin.list_topics().await?;
@@ -61,12 +62,14 @@ impl Resumption<'_> {
             return Ok(());
         }
 
-        // `unidentified` counts the topic's later records that match none of the input.
+        // `unidentified` counts the records after the checkpoint's offsets that match none of the input.
         let (done, unidentified) = self.written(&earlier).await;
         let has_same_schemas = earlier.schemas == progress.checkpoint.schemas;
-        // Only the same records can be recognized. The others of the topic are then those of other producers.
+        // If this run encodes the same records as the earlier one, the search recognizes all that one has written, so
+        // the unidentified records are those of other producers. Otherwise the earlier run may have written them.
         let unidentified = if is_same_command && is_same_file && has_same_schemas { 0 } else { unidentified };
-        // `starts` are the offsets at which the earlier run began to write.
+        // `starts` are the offsets at which the earlier run began to write. A log that starts after one of them may
+        // have lost records that this run would skip.
         let is_deleted =
             |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|log_start| log_start > start);
         let has_other_files = !earlier.files.is_empty() && earlier.files != progress.checkpoint.files;
@@ -82,6 +85,7 @@ impl Resumption<'_> {
                     "continuing after the {} that an earlier run has written; --skip-records 0 sends all",
                     counted(done.count(), "record")
                 ));
+                // `written` has already taken `acknowledged` into account.
                 progress.checkpoint = Checkpoint { done, acknowledged: Positions::default(), ..earlier };
                 return Ok(());
             }
@@ -115,6 +119,8 @@ impl Resumption<'_> {
         tokio::time::sleep(SETTLE_TIME).await;
         let doubt = match self.read_topic(earlier, &mut arrivals).await {
             Err(failure) => Some(failure.to_string()),
+            // `may_lack_later_ones` is true if even the last candidate was found, so that the topic may have further
+            // records of the input.
             Ok(()) => arrivals.may_lack_later_ones().then(|| "its progress is outdated".to_owned()),
         };
         if let Some(cause) = doubt {
@@ -122,10 +128,11 @@ impl Resumption<'_> {
         }
 
         let total = done.count() + arrivals.seen;
+        // In a compacted topic, `finish` also counts a candidate as written if a later one with its key was found.
         done.add_all(&arrivals.finish(self.is_compacted));
-        // The two can name different ones of equal records, so their union could have too many.
         // `acknowledged` is what the earlier run knew at its end. It replaces the result of a search that has found
-        // less.
+        // less. The two sets are not merged: of equal records they can name different ones, so their union could have
+        // too many.
         if earlier.acknowledged.count() > done.count() {
             done.clone_from(&earlier.acknowledged);
         }
@@ -142,6 +149,8 @@ impl Resumption<'_> {
         for index in 0..source.len() {
             // The check has reported the errors.
             let _ = self.reader.read(&source, index, &mut |line| {
+                // `next` encodes a line, and gives `Ok(None)` for a skipped record. `expect` adds a candidate, and
+                // returns false once it has enough.
                 if let Some(Ok(Some((record, _)))) =
                     line.ok().filter(|_| wants_more).map(|line| self.records.next(line))
                 {
@@ -177,8 +186,8 @@ fn is_overridden(flags: &Produce, earlier: &Checkpoint, own: &Checkpoint) -> boo
         .is_some_and(|skipped| !is_same_run || skipped.count() == 0 || *skipped != earlier.skipped)
 }
 
-/// The schema ids of an earlier run that this one continues. With a newer version of a subject, its last records would
-/// not be recognized.
+/// The schema ids of the key and the value in an earlier run that this one continues. With a newer version of a
+/// subject, that run's last records would not be recognized.
 pub(super) async fn earlier_schemas(flags: &Produce, admin: &Admin, progress: &Progress) -> Option<[Option<i32>; 2]> {
     let own = &progress.checkpoint;
     let earlier =
@@ -194,6 +203,7 @@ pub(super) async fn earlier_schemas(flags: &Produce, admin: &Admin, progress: &P
 /// The advice after a run that did not finish. It ends with the value of `--skip-records`.
 pub(super) fn advice(flags: &Produce, outcome: &Outcome, done: &Positions) -> String {
     let mut lines = Vec::new();
+    // `has_progress` means that a checkpoint is saved. `has_stream` means that an input can be read only once.
     if outcome.has_progress {
         lines.push(match flags.skip_records.as_ref().is_some_and(|skipped| skipped.count() == 0) {
             true => "To continue without duplicates, run the same command again, but without --skip-records 0.",

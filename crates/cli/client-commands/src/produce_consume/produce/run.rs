@@ -44,9 +44,11 @@ impl Run<'_> {
         mut records: Records<'_>,
         stop: &mut Stop,
     ) -> Result<bool, Failure> {
+        // A separate thread reads the input.
         let mut lines = reader.spawn(self.flags.source())?;
         // A stream, such as a pipe, can be read only once, so no earlier pass has checked its records.
         let is_unchecked = self.flags.has_stream();
+        // The range starts at 0, because the timestamp -1 means that a record has none.
         let old_times = 0..Clock::system().now_ms() - RECENT_MS;
         let mut count = 0_u64;
         let mut placement = None;
@@ -56,19 +58,23 @@ impl Run<'_> {
                 biased;
                 () = stop.asked() => return Ok(false),
                 line = lines.recv() => line,
+                // This completes only if a record in flight fails.
                 failure = self.sending.failure() => return Err(failure),
             };
             let Some(line) = line else { break };
+            // A line gives `None` if it is no record or its record is skipped. `place` is its file and line number.
             let Some((mut record, place)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else {
                 continue;
             };
 
-            // A single recent record needs no lookup, and with `acks=0` the user has waived the broker's errors.
+            // `check` looks up the topic's limits. An old record needs them, because retention could delete it at once.
+            // Any other is checked only so that later records do not overtake a rejected one. So the first record is
+            // exempt, which saves the lookup for a single one. With `acks=0` the user has waived the broker's errors.
             let is_old = record.timestamp_ms.is_some_and(|time| old_times.contains(&time));
             if is_unchecked && (is_old || (count > 0 && self.config.acks != Acks::None)) {
                 self.check(&record, stop).await.map_err(|why| Failure::new(records.error(place, &why)))?;
             }
-            // `finish` returns `None` if a signal has cut the work short.
+            // `finish` awaits the future, and returns `None` if a stop signal has cut it short.
             if count == 0 && stop.finish(self.begin()).await.transpose()?.is_none() {
                 return Err(super::interrupted());
             }
@@ -78,6 +84,8 @@ impl Run<'_> {
                 if placement.is_none() {
                     placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
                 }
+                // The hash is Java's murmur2 or librdkafka's CRC-32. For murmur2, the partition stays `None`, and the
+                // producer chooses it.
                 record.partition = placement.and_then(|placement| placement.partition(key, self.sending.partitions));
             }
 
@@ -91,7 +99,7 @@ impl Run<'_> {
             }
         }
 
-        // These are the names of `--skip-column` that no value had.
+        // A name in `--skip-column` that no JSON value had may be misspelt, so that the intended member was sent.
         for message in records.unseen_columns().iter() {
             terminal::warn(message);
         }
@@ -136,7 +144,7 @@ impl Run<'_> {
         self.sending.find_topic().await?;
         if let Some(warning) = &creation {
             terminal::warn(warning);
-            // They were those of a missing topic.
+            // Any limits that `check` has read were those of a missing topic.
             self.limits = None;
         }
 
@@ -160,7 +168,7 @@ impl Run<'_> {
             }
             tokio::time::sleep(LOOKUP_BACKOFF).await;
         }
-        // The checkpoint of an earlier run would lack the records of this one.
+        // Without the end offsets, this run saves no checkpoint. That of an earlier run would lack this run's records.
         progress.delete();
         Ok(())
     }

@@ -134,7 +134,8 @@ impl Decoding {
             }
 
             part.json.clear();
-            // Opening a payload finds its schema, in the cache or else with a request to the registry.
+            // Opening a payload finds its schema, in the cache or else with a request to the registry. `explained`
+            // prints the `WAITING` warning if that takes long, and keeps waiting.
             let opened = match decoder.open_cached(bytes, header) {
                 Ok(Lookup::Ready(payload)) => Ok(payload),
                 _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
@@ -147,8 +148,9 @@ impl Decoding {
             };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
                 Ok(payload) => {
-                    // Other data, such as a plain `long`, can fit a schema by chance. It is decoded only if the topic
-                    // is known to use that schema.
+                    // Other data can fit a schema by chance: a small big-endian `long` also starts with a zero byte,
+                    // and Protobuf accepts fields that the schema lacks. `may_be_other_data` detects these two cases.
+                    // Such a part is decoded only if the topic is known to use that schema.
                     if let SchemaId::Id(id) = payload.id {
                         let key = (record.partition.topic.clone(), index, id);
                         let known = self.trusted.get(&key).copied();
@@ -156,6 +158,7 @@ impl Decoding {
                         let is_trusted = !payload.may_be_other_data(bytes, &part.json)
                             || match known {
                                 Some(known) => known,
+                                // The registry is asked whether a subject that is named after the topic has the schema.
                                 // The last argument says whether the part is the key.
                                 None => decoder.is_of_topic(payload.id, &key.0, index == 0).await,
                             };

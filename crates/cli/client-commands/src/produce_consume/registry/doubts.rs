@@ -26,9 +26,8 @@ pub(super) fn are_possible(field: &Field) -> bool {
         })
 }
 
-/// Reports each doubt with a text that is the same for all values of its field, and with the details. It fails
-/// for a value that the encoder takes and a cell could not have.
-/// The first text is the field's name, by which `warn` can print each doubt once.
+/// Passes each doubt to `warn`: the field's name, by which `warn` can print each doubt once, and a function that builds
+/// the message. It fails for an invalid UUID, which the encoder accepts although a cell could not have it.
 pub(super) fn report(
     whole: &Field,
     json: &[u8],
@@ -66,9 +65,9 @@ pub(super) fn report(
     result
 }
 
-/// Rewrites the integers, booleans, bytes and times of JSON by the rules for cells, as `517.0` and a time without a zone.
-/// The second result is the error of the first time that has no meaning.
-/// `notes` collects the assumptions that were made.
+/// Rewrites the integers, booleans, bytes and times in `json` that are spelled as only a cell may be, such as `517.0`
+/// or a time without a zone, into the form that the encoder accepts. Returns the new JSON, and the error of the first
+/// value that could not be rewritten. `notes` collects the assumptions that were made, for the user.
 pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mut Notes) -> (String, Option<String>) {
     // JSON has its own numbers and its own null, so only `--date-format` applies.
     let notation =
@@ -80,9 +79,12 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
         let Some(value) = value.and_then(|value| str::from_utf8(value).ok()) else { return };
         // `text` is the value as a cell would have it. Any other value stays as it is.
         let text = match &field.types[..] {
+            // `Time` is a date, a time of day or a timestamp. `TimeParts` is Protobuf's `google.type.Date` or
+            // `google.type.TimeOfDay`.
             [Type::Time(_) | Type::TimeParts(_)] if value.starts_with('"') => {
                 serde_json::from_str(value).unwrap_or_default()
             }
+            // `TimeText` is a string with JSON Schema's format `date` or `date-time`.
             [Type::TimeText(_)] if value.starts_with('"') && !notation.date_format.is_empty() => {
                 serde_json::from_str(value).unwrap_or_default()
             }
@@ -90,7 +92,9 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
             [Type::Integer(_) | Type::Time(_)] if value.parse::<f64>().is_ok() && value.contains(['.', 'e', 'E']) => {
                 value.to_owned()
             }
+            // With `--date-format`, a number may be a time in that format, as with `%s` for seconds since 1970.
             [Type::Time(_)] if !notation.date_format.is_empty() && value != "null" => value.to_owned(),
+            // `AS_DATE` advises the user to write a date instead of the number.
             [Type::Time(_) | Type::TimeParts(_)] if value.parse::<i64>().is_ok() && is_rejected_count(field, value) => {
                 cause =
                     cause.take().or(Some(format!("at {}: {value} is not a time of this field; {AS_DATE}", field.name)));
@@ -104,6 +108,8 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
             _ => return,
         };
         let cell = Cell { text: text.into(), is_quoted: false };
+        // `field.json` converts the cell to JSON of the field's type. If it finds no value there (`None` or null), the
+        // original stays.
         match field.json(&cell, &notation, notes) {
             // Each value is a slice of `json`, so the difference of their addresses is its position.
             Ok(Some(new)) if new != "null" => {
@@ -114,6 +120,8 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
         }
     });
 
+    // Fields are visited in the order of the schema, not of the text. `shared_sort_by_key` is a stable `sort_by_key`
+    // that generates less machine code.
     changes.shared_sort_by_key(|change| change.0);
     let mut respelt = String::new();
     let mut copied = 0;
@@ -126,7 +134,8 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
     (respelt + &json[copied..], cause)
 }
 
-/// Whether an integer cannot be the count that a field of times takes.
+/// Whether an integer is implausible for a `Time` field, as when it is in another unit. Any other type rejects all
+/// integers.
 fn is_rejected_count(field: &Field, value: &str) -> bool {
     !matches!((&field.types[..], value.parse()), ([Type::Time(kind)], Ok(number)) if kind.doubt(number).is_none())
 }

@@ -65,7 +65,8 @@ pub(crate) struct SchemaFlags {
 #[derive(Default)]
 pub(crate) struct Encoding {
     parts: [Option<Part>; 2],
-    /// It checks the parts that have no schema here.
+    /// Compares the parts that have no schema here with the topic's subjects. `None` with `--raw` or without a
+    /// registry.
     subjects: Option<Subjects>,
 }
 
@@ -76,7 +77,8 @@ struct Part {
     table: Table,
     /// A schema file is registered only when the records have passed their check.
     file: Option<SchemaFile>,
-    /// The subject of the flag, if it is named after another topic.
+    /// The subject of the flag, if it is named after another topic. `Encoding::register` copies its schema to this
+    /// topic's subject.
     foreign: Option<(Client, String)>,
     /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
     /// A doubtful value is valid but probably a mistake, such as a time in the wrong unit.
@@ -94,7 +96,8 @@ struct SchemaFile {
 }
 
 impl SchemaFlags {
-    /// Reads or fetches the schemas. It changes nothing in the registry. `ids` replace the latest versions of subjects.
+    /// Reads or fetches the schemas. It changes nothing in the registry.
+    /// `ids` are the schema ids of an unfinished run that this one resumes. They replace the subjects' latest versions.
     pub(crate) async fn encoding(
         &self,
         settings: &Settings,
@@ -115,6 +118,7 @@ impl SchemaFlags {
             options.is_key = index == 0;
             options.subject = subject.clone().map_or(SubjectStrategy::Topic, SubjectStrategy::Fixed);
             let stored = ids[index].map_or(Selection::Latest, Selection::Id);
+            // A schema file is not registered before `Encoding::register` calls its encoder.
             options.selection = if path.is_some() { Selection::AutoRegister } else { stored };
             options.message.clone_from(message);
             let encoder = Encoder::new(client.clone(), options);
@@ -123,10 +127,11 @@ impl SchemaFlags {
                     self.load(path, message.as_deref(), client, encoder).map_err(|error| error.about(path.display()))?
                 }
                 None => {
-                    // No schema is passed, so the encoder fetches the selected one from the subject.
+                    // No schema is passed, so the encoder fetches the selected one from the subject. `explained`
+                    // prints a warning if the registry is slow to respond.
                     let writer = waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?;
-                    // A subject such as `other-value` is named after another topic. One that starts with `:` is in a
-                    // context.
+                    // A subject such as `other-value` is named after another topic. A leading `:` starts the name of a
+                    // registry context (a namespace of subjects), so such a subject does not count.
                     let is_foreign = |subject: &String| {
                         let name = subject.strip_suffix(PARTS[index]).and_then(|rest| rest.strip_suffix('-'));
                         name.is_some_and(|name| name != topic && !name.starts_with(':'))
@@ -138,6 +143,7 @@ impl SchemaFlags {
                 }
             });
         }
+        // If `--subject` is named after another topic, `Subjects` takes that topic for the source of the records.
         let subjects = (!self.raw).then(|| Subjects::new(settings, topic, self.subject.as_deref())).flatten();
         Ok(Encoding { parts, subjects })
     }
@@ -155,6 +161,7 @@ impl SchemaFlags {
 impl SchemaFile {
     /// Registers the imports and then the schema. Returns a writer that has the schema's id.
     async fn register(mut self, topic: &str) -> Result<Writer, Failure> {
+        // The subject is that of the flag or the topic, so the encoder needs no schema (`None`) to name it.
         let subject = self.encoder.subject(topic, None)?;
         let about = |failure: Failure| failure.about(self.path.display());
         self.definition.references = self.imports.register(&self.client, Some(&subject)).await.map_err(about)?;
@@ -217,11 +224,12 @@ impl Part {
         Part { writer, table, file, foreign: None, doubtful, warned: RefCell::default() }
     }
 
-    /// Encodes the JSON of one key or value in the wire format. `notation` has the flags that say how the input writes
-    /// values.
+    /// Encodes the JSON of one key or value in the wire format. `origin` is where the JSON comes from: JSON input, a
+    /// CSV row, or a record that `consume` has decoded. `notation` has the flags that say how the input writes values.
     fn encode(&self, json: &[u8], origin: Origin, notation: &Notation, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
         let text = str::from_utf8(json).map_err(|_| "it is not UTF-8")?;
-        // JSON input may be valid and still mean something else: a number with a format, or PostgreSQL's bytes.
+        // JSON input may be valid and still mean something else: a number that `--date-format` describes, or
+        // PostgreSQL's bytes.
         if origin != Origin::Json || (notation.date_format.is_empty() && !text.contains(doubts::POSTGRES_BYTES)) {
             return self.encode_text(text, origin, notation, warn);
         }
@@ -268,6 +276,7 @@ impl Part {
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
         {
+            // `report` fails only for an invalid UUID, which the encoder accepts.
             doubts::report(field, text.as_bytes(), &mut |name, message| {
                 if !known_doubts.contains(name) {
                     known_doubts.insert(name.to_owned());
@@ -302,7 +311,8 @@ impl Encoding {
     pub(crate) async fn register(&mut self, topic: &str, is_dry_run: bool) -> Result<(), Failure> {
         for (part, name) in self.parts.iter_mut().zip(PARTS) {
             let Some(part) = part else { continue };
-            // The topic also gets a schema that is from another topic's subject, so that consumers find it.
+            // A topic without a subject also gets the schema from the other topic's subject, so that consumers find it.
+            // If that fails, `share` only warns.
             if let Some((client, from)) = part.foreign.as_ref().filter(|_| !is_dry_run) {
                 let to = format!("{topic}-{name}");
                 waiting::explained(connection::WAITING, subjects::share(client, from, part.writer.id(), &to)).await;
@@ -379,6 +389,7 @@ impl Encoding {
     ) -> Result<Outgoing, String> {
         // A part without a schema is compared with the topic's subjects, which may say that it needs one.
         if let Some(subjects) = &self.subjects {
+            // A plain key is an error only if the record is otherwise valid. Any other plain part gets a warning.
             let has_valid_value = self.encodes("value") || record.value.is_none();
             for index in (0..PARTS.len()).filter(|index| self.parts[*index].is_none()) {
                 subjects.check_plain(&record, index, has_valid_value)?;

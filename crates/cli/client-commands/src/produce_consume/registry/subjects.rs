@@ -1,6 +1,8 @@
 //! Compares the keys and values that `vltava produce` does not encode with the subjects of their topic.
 //!
-//! A *part* is the key or the value, and `index` is 0 for the key and 1 for the value.
+//! A *part* is the key or the value, and `index` is 0 for the key and 1 for the value. A *subject* is the name under
+//! which the schema registry stores a part's schemas, such as `orders-key`. A part in the registry's *wire format*
+//! starts with a schema id, and a *plain* part has none.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,9 +18,9 @@ use super::decoding::{ID_HEADERS, PARTS};
 use crate::produce_consume::line_format::Outgoing;
 use crate::schemas::connection;
 
-/// A registry that no flag needs may delay the records this long.
+/// The timeout of a lookup. No flag has requested the registry, so it must not delay the records for long.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes that only look like the wire format can have any number of ids.
+/// The limit on lookups. Bytes that only look like the wire format can have any number of schema ids.
 const MAX_LOOKUPS: usize = 100;
 const FLAGS: [&str; 2] = ["--key-subject", "--subject"];
 
@@ -39,7 +41,8 @@ impl Subjects {
     /// `None` if no registry is known.
     /// `subject` is the value of `--subject`.
     pub(super) fn new(settings: &Settings, topic: &str, subject: Option<&str>) -> Option<Subjects> {
-        // `unnamed` guesses the registry of a local cluster.
+        // `named` is the registry in the settings. If there is none, or its settings are invalid, `unnamed` guesses the
+        // registry of a local cluster.
         let client = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings))?;
         let source = subject
             .and_then(|subject| subject.strip_suffix("-value"))
@@ -54,11 +57,14 @@ impl Subjects {
         })
     }
 
-    /// Checks a part without a schema id. A plain key in a record that is otherwise valid would replace no earlier
-    /// record, so it is an error. Any other record may be a deliberate test of a consumer, and gets one warning.
+    /// Checks a plain part. If the topic's keys have a schema, a plain key equals none of them, so compaction would
+    /// replace no earlier record. That is an error if the record is otherwise valid. Any other record may be a
+    /// deliberate test of a consumer, so a part that has a subject only causes one warning. `has_valid_value` says that
+    /// the record is a tombstone, or that this command encodes its value with a schema.
     pub(super) fn check_plain(&self, record: &Outgoing, index: usize, has_valid_value: bool) -> Result<(), String> {
         let Some(bytes) = [&record.key, &record.value][index] else { return Ok(()) };
-        // A part in the wire format, or with a header that names its schema, is already encoded.
+        // A part in the wire format, or with a header that names its schema, is already encoded. `seems_framed` gets no
+        // header (`None`), so it tests only the bytes.
         if seems_framed(bytes, None) || record.headers.iter().any(|(name, _)| name == ID_HEADERS[index]) {
             return Ok(());
         }
@@ -74,6 +80,8 @@ impl Subjects {
                     self.topic
                 ));
             }
+            // If the topic has no subject for this part, the warning suggests that of the topic from which `--subject`
+            // takes the values' schema. If neither has one, the part passes without a warning.
             let subject = match (subject, &self.source) {
                 (None, Some(source)) => self.subject_of(source, index).await,
                 (subject, _) => subject,

@@ -1,4 +1,5 @@
-//! The types of a schema's fields, as `cells` needs them. Each field is judged alone, whatever the others are.
+//! The types of a schema's fields, by which the text of a cell is converted. Each field is judged alone, whatever the
+//! others are. A `Type::Structure` is an array or an object whose content only the encoder checks.
 //!
 //! A `Field` also says what becomes of a cell without a value (`Null`), and what a consumer gets for a field that a
 //! record leaves out (`Absence`). `Null::Invalid` has the change of the schema that would allow null.
@@ -26,6 +27,7 @@ pub(super) fn table(codec: &Codec) -> Table {
         (Schema::Avro(schema), _) => Table { whole: builder.avro(&schema, "", schema.root(), 0), other: None },
         // `false` leaves the schema's text unnormalized.
         (Schema::Json(schema), _) => json_table(&schema, &codec.schema().stored_text(false)),
+        // The remaining format is Protobuf.
         (_, message) => {
             let mut types: Vec<Type> = message.map(|message| builder.message(message, 0)).into_iter().collect();
             if let Some(Type::Record(fields)) = types.first_mut() {
@@ -68,6 +70,7 @@ impl Builder {
     }
 
     /// The type of an Avro node that is no union. A logical type takes precedence over its underlying one.
+    /// `depth` is the number of records, arrays and maps around the node.
     fn avro_type(&mut self, schema: &AvroSchema, id: NodeId, depth: usize) -> Type {
         let node = schema.node(id);
         // `nanos` is the length of the unit in nanoseconds.
@@ -87,6 +90,7 @@ impl Builder {
             (Some(Logical::LocalTimestamp(unit)), _) => time(TimeKind::Local, unit),
             (Some(Logical::Uuid), _) => Type::Uuid,
             (_, avro::Kind::String) => Type::Text,
+            // Avro's JSON has each byte as the character with that code, whereas Protobuf's has Base64.
             (_, avro::Kind::Bytes | avro::Kind::Fixed(_)) => Type::Bytes { is_base64: false },
             (_, avro::Kind::Boolean) => Type::Boolean,
             (_, avro::Kind::Int) => integer(i32::MIN, i32::MAX),
@@ -100,7 +104,8 @@ impl Builder {
             (_, avro::Kind::Record(record)) if self.enters(depth, record.fields.len()) => {
                 let field = |declared: &avro::Field| {
                     let field = self.avro(schema, &declared.name, declared.node, depth + 1);
-                    // A default of null is no value that the user needs to be warned of.
+                    // `Absence::Default` warns the user when a record leaves the field out. A default of null needs no
+                    // warning.
                     let default = declared.default_json().filter(|default| default != "null");
                     Field {
                         absence: if default.is_some() { Absence::Default } else { field.absence },
@@ -110,6 +115,7 @@ impl Builder {
                 };
                 Type::Record(record.fields.iter().map(field).collect())
             }
+            // This is an array, a map or a record beyond the limits of `enters`.
             _ => Type::Structure,
         }
     }
@@ -125,6 +131,7 @@ impl Builder {
                 let inner = message.get_field(1).and_then(|field| self.protobuf_types(&field.kind(), depth).pop());
                 inner.unwrap_or(Type::Structure)
             }
+            // `TimeParts` is a time that is written as a message with a field for each of its parts.
             None if message.full_name() == "google.type.Date" => Type::TimeParts(TimeType::DATE),
             None if message.full_name() == "google.type.TimeOfDay" => {
                 Type::TimeParts(TimeType::new(TimeKind::Clock, 1))
@@ -190,6 +197,7 @@ fn json_table(schema: &JsonSchema, text: &str) -> Table {
     if !names.is_empty() {
         let property = |name: &str| {
             let mut field = json_field(name, schema.property_types(Some(name)), schema.requires(name));
+            // A property that can only be a string becomes a time as text if it has a time's `format`.
             if let ([only @ Type::Text], Some(kind)) =
                 (&mut field.types[..], time_type(&root, &root["properties"][name], 0))
             {
@@ -224,6 +232,7 @@ fn json_field(name: &str, allowed: Types, is_required: bool) -> Field {
     if allowed == Types::ALL {
         return Field { name: name.to_owned(), absence, ..Field::untyped() };
     }
+    // `Types::NUMBER` contains `Types::INTEGER`, so the first entry of `all` covers both.
     let number = if allowed.contains(Types::NUMBER) { Type::Number } else { integer(i128::MIN, i128::MAX) };
     let all = [
         (Types::INTEGER, number),

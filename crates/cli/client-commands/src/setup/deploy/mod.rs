@@ -210,6 +210,7 @@ impl Process<'_> {
 /// Deploys a site.
 /// It first checks all hosts, then stamps them and installs the files, and then starts and restarts processes.
 pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
+    // The hosts whose certificates are revoked are skipped, so `hosts` does not have them.
     let (hosts, revoked) = prepare_directory(site, options)?;
     // With `--no-ssh`, no host is contacted, so there are no stamps, processes or problems.
     let (stamps, unreachable) = if options.no_ssh { Default::default() } else { ssh::read_stamps(&hosts) };
@@ -247,20 +248,30 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         // The probe connects to TLS listeners to see that they are up.
         let probe = Probe::new(site)?;
         let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
+        // New certificates must be in use first, because a node does not start while its peers present expired ones.
         rollout.wait_for_reload().await;
         rollout.start_formatted_nodes()?;
+        // These are the restarts of `--restart-now`. They precede the steps that need the cluster, which may deny this
+        // command's requests until then.
         rollout.restart_named_nodes().await?;
+        // New and replaced nodes are formatted only after a quorum has responded without them, which shows that the
+        // others have the cluster's data.
         rollout.join_empty_nodes().await?;
         rollout.wait_for_nodes(&hosts).await?;
+        // This is the rolling restart of the nodes whose new files need one.
         rollout.restart_changed_nodes().await?;
+        // This creates the user `admin` and the services' ACLs if they are missing.
         rollout.add_missing_rights().await?;
         rollout.start_workers().await?;
+        // While a revoked host is missing, the check does not wait for the cluster to become healthy.
         rollout.check_health(&hosts, revoked.is_empty()).await;
-        // Whether `admin.password` has the password of `admin`, or `None` if the brokers cannot tell.
+        // Whether the site's file `admin.password` has the password of the user `admin`, or `None` if the brokers
+        // cannot tell.
         Ok(rollout.cluster.has_saved_password().await)
     })?;
 
     terminal::end_progress();
+    // This creates or updates the CLI's connection profile for the cluster, and returns a line about it for the user.
     outcome.advice.push(profile::save(site, &hosts, &revoked, is_password_current)?);
     if let Some(url) = hosts.iter().find_map(|host| host.service_url("console")) {
         let password = site.private(ADMIN_PASSWORD);
@@ -303,7 +314,7 @@ fn describe_unreachable(site: &Site, unreachable: &BTreeMap<String, Failure>) ->
                 name = host.name,
             ));
         } else if !started.is_empty() {
-            // A revocation is no way on once the certificates have expired, because it needs the cluster.
+            // This does not suggest a revocation, which needs the cluster and so fails with expired certificates.
             problems.push(format!(
                 "to go on without {}, move {directory} out of {}, and put it back when that machine is up again",
                 host.name,
@@ -374,6 +385,7 @@ fn stamp_hosts(
     let mut needs_note = stamps.is_new(&next);
     for host in hosts {
         let is_checked = processes.iter().any(|process| process.host.name == host.name);
+        // `stamps.0` has the stamp that was read from each host that has responded.
         let Some(expected) = stamps.0.get(&host.name).filter(|_| is_checked) else { continue };
         // The host takes the next stamp only if it still has the expected one.
         let replacement = Replacement { expected: expected.clone(), next: next.clone() };
@@ -406,7 +418,7 @@ fn warn_of_valid_keys(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks every host for its state, and decides what to do. Also returns what is in the way. It changes no host.
+/// Asks every host for its state, and decides what to do. Also returns the problems that it finds. It changes no host.
 fn check_hosts<'a>(
     site: &Site,
     hosts: &'a [Host],
@@ -450,7 +462,7 @@ fn require_consent(site: &Site, host: &Host, states: &BTreeMap<Part, State>, opt
     ))))
 }
 
-/// Prints the keys that change, once for all processes that have the same.
+/// Prints the configuration keys that change, once for all processes with the same changes.
 fn note_changed_keys(processes: &[Process<'_>]) {
     let mut hosts_by_change: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for process in processes.iter().filter(|process| !process.state.difference.keys.is_empty()) {
@@ -463,7 +475,7 @@ fn note_changed_keys(processes: &[Process<'_>]) {
     }
 }
 
-/// Sets the nodes' actions. Returns what is in the way.
+/// Sets the nodes' actions. Returns the problems that prevent the deployment.
 fn plan_nodes(site: &Site, processes: &mut [Process<'_>], options: &Options) -> Result<Vec<String>, Failure> {
     let started = site.started_hosts()?;
     let mut nodes: Vec<&mut Process<'_>> = processes.iter_mut().filter(|process| process.part == Part::Node).collect();

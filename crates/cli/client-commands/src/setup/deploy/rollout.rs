@@ -3,6 +3,9 @@
 //! Each process has an `Action`. `Keep` is for one that runs, and `Start` for a stopped one. `Found` is for a node of a
 //! new cluster, which is formatted by now. `Join` is for a new broker, and `Replace` for a node that `--replace` names;
 //! both still have an empty disk.
+//!
+//! `Process::install` runs the installation on the process's host over SSH. Its first argument is only the verb of the
+//! progress line.
 
 use std::time::Duration;
 
@@ -39,6 +42,8 @@ impl<'a> Rollout<'a> {
     /// Waits until the running processes use their new files. This comes first, because a node does not start while
     /// its peers present expired certificates, and because a new certificate can change the cluster's health.
     pub(super) async fn wait_for_reload(&self) {
+        // `revokes` means that the deployment extends the revocation list. A process `reloads` if it gets new files
+        // that it reads without a restart.
         if self.options.revokes {
             terminal::progress("waiting until the revocation list is in force");
             tokio::time::sleep(RELOAD_TIME).await;
@@ -72,6 +77,7 @@ impl<'a> Rollout<'a> {
             // The node may be unable to serve before the next one has restarted too, so that is no failure yet.
             let limit = UNCHECKED_RESTART_TIMEOUT.min(self.options.wait());
             let what = format!("the node on {}", node.host.name);
+            // The wait also covers the node's return to all its ISRs.
             let needs_replicas = true;
             let _ =
                 wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], needs_replicas).await).await;
@@ -102,13 +108,15 @@ impl<'a> Rollout<'a> {
         Failure::all([failure.to_string(), remedy])
     }
 
-    /// Formats and starts the new and the replaced nodes. A quorum that responds without them has the cluster's data.
+    /// Formats and starts the new and the replaced nodes. It first waits until the quorum responds without them, which
+    /// shows that the other nodes still have the cluster's data.
     pub(super) async fn join_empty_nodes(&mut self) -> Result<(), Failure> {
         let nodes = self.select(Part::Node, &[Action::Join, Action::Replace]);
         if nodes.is_empty() {
             return Ok(());
         }
         let what = "the quorum, without which no disk is formatted (see docs/how-to/repair-the-quorum.md)";
+        // `known` has the ids of the voters and of all registered brokers, including fenced ones.
         let known = wait_for(what, self.options.wait(), async || self.cluster.known_nodes().await).await?;
 
         for node in nodes {
@@ -121,6 +129,8 @@ impl<'a> Rollout<'a> {
                     self.site.argument()
                 )));
             }
+            // `--format` formats only on a host where no node has run, and `--replace` also where one has. The node
+            // starts in a second call, so that it is marked before it can have data.
             let flag = if node.action == Action::Join { "--format" } else { "--replace" };
             node.install("formatting", &["--no-start", flag])?;
             self.site.mark_started(node.host)?;
@@ -195,6 +205,7 @@ impl<'a> Rollout<'a> {
             worker.install("starting", &[])?;
             self.outcome.started.push(worker.name());
         }
+        // A worker that was stopped only has to listen. `check_health` later reports one that has not joined its group.
         let must_join = false;
         for worker in stopped {
             self.wait_for_worker(worker.host, must_join).await?;
@@ -231,7 +242,7 @@ impl<'a> Rollout<'a> {
         Ok(())
     }
 
-    /// Reports the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
+    /// Records the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
     /// `is_complete` is false if a revoked host was skipped.
     pub(super) async fn check_health(&mut self, hosts: &[Host], is_complete: bool) {
         // A revocation list closes the connections that were opened with a revoked certificate, so replicas must catch up.
@@ -242,6 +253,7 @@ impl<'a> Rollout<'a> {
             self.settle("the services", is_recovering || has_changed, async || {
                 for host in hosts {
                     host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
+                    // A host without a worker passes this check.
                     self.probe.require_joined_worker(host).await?;
                 }
                 Ok(())

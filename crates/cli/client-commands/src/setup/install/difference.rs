@@ -18,12 +18,14 @@ pub(in crate::setup) struct Difference {
 }
 
 impl Difference {
+    /// Compares two lists of keys and values. The last value of a key counts, and an empty one counts as absent.
     pub(in crate::setup) fn between(installed: &Pairs, wanted: &Pairs) -> Difference {
         let all = installed.iter().chain(wanted).map(|(key, _)| key);
         let keys = all.filter(|key| pairs::value(installed, key) != pairs::value(wanted, key)).cloned().collect();
 
         let mut lower_retention = Vec::new();
-        // Both arrays have the same keys in the same order.
+        // Both arrays have the same keys in the same order. If the limits of either side are unknown, no lower
+        // retention is reported.
         if let (Some(earlier), Some(next)) = (retention(installed), retention(wanted)) {
             for ((key, earlier), (_, next)) in earlier.into_iter().zip(next) {
                 // A negative value means no limit.
@@ -37,7 +39,8 @@ impl Difference {
     }
 }
 
-/// The limits in force. `None` for a variable, or for a wrong value, which the node's own check reports.
+/// The retention limits that these properties put in force. `None` if a value refers to a variable, or is invalid,
+/// which the node's own check reports.
 fn retention(properties: &Pairs) -> Option<[(&'static str, i64); 2]> {
     let is_retention = |(key, _): &(String, String)| key.starts_with("log.retention.");
     // The retention keys go on top of a valid default configuration, so that the node's own rules resolve hours,

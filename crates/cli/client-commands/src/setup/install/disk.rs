@@ -74,8 +74,8 @@ impl LogDirectories {
         self.paths.iter().any(|path| path.join(meta_properties::NAME).exists())
     }
 
-    /// With `is_formatting`, the files in an unformatted directory are those of a format that was killed.
-    /// So they do not keep it from counting as empty.
+    /// The worst state among the directories. With `is_formatting`, the files in an unformatted directory are those of
+    /// a format that was killed, so the directory still counts as empty.
     pub(super) fn state(&self, is_formatting: bool) -> DiskState {
         let state_of = |path: &PathBuf| {
             self.state_of(path, is_formatting).unwrap_or_else(|failure| DiskState::Unusable(failure.to_string()))
@@ -83,11 +83,13 @@ impl LogDirectories {
         self.paths.iter().map(state_of).max().unwrap_or_default()
     }
 
-    /// The state of one log directory, by its `meta.properties`.
+    /// The state of one log directory, by its `meta.properties`. Without that file, the directory is not formatted.
+    /// `is_formatting` has the same meaning as in `state`.
     fn state_of(&self, path: &Path, is_formatting: bool) -> Result<DiskState, Failure> {
         let shown = path.display();
         let Some(meta) = MetaProperties::read(path)? else {
-            // Another log directory may lie inside this one.
+            // These entries do not keep the directory from counting as empty: the `lost+found` of a new file system,
+            // and the path to another log directory inside this one.
             let is_harmless = |name: &String| {
                 name == "lost+found" || self.paths.iter().any(|other| other.starts_with(path.join(name)))
             };
@@ -105,6 +107,8 @@ impl LogDirectories {
         if cluster == self.cluster_id && node == self.node_id {
             return Ok(DiskState::Formatted);
         }
+        // A restore from a backup creates a cluster with a new id. `vltava setup deploy` takes the expected id from
+        // `private/cluster-id`, on the workstation from which it is run.
         Ok(DiskState::Foreign(format!(
             "{shown} belongs to node {node} of cluster {cluster}, not to node {} of cluster {}; mount the right disk, or, \
              after a restore, write the new id to private/cluster-id on the workstation",

@@ -40,13 +40,15 @@ pub(in crate::setup) fn require_usable_keys(
         }
     }
 
+    // An `Identity` names a file with a key and its certificate. A part has its own, and one for each service that it
+    // can run, such as the schema registry. Files that `wanted` lacks are skipped.
     let names = Identity::of(part).iter().map(|identity| identity.file()).chain([PUBLIC.to_owned()]);
     for name in names {
         let trust = wanted.get(TRUST).filter(|_| VERIFIED.contains(&name.as_str()));
         // A new `trust.pem` must still accept an unchanged certificate.
         let is_affected = is_changed(&name) || (trust.is_some() && is_changed(TRUST));
-        // The password of the operator's own encrypted key may be a config provider's variable, so that key is not
-        // checked.
+        // A user may have encrypted a key, and its password may be a config provider's variable, which is not resolved
+        // here. So such a key is not checked, except in `public.pem`.
         let is_encrypted = |pem: &[u8]| name != PUBLIC && String::from_utf8_lossy(pem).contains("ENCRYPTED");
         let Some(pem) = wanted.get(&name).filter(|pem| is_affected && !is_encrypted(pem)) else { continue };
 

@@ -144,7 +144,7 @@ impl Install {
         // All parts are examined first, so that an edited file of one keeps the other unchanged too.
         let mut targets: Vec<Target> =
             bundle.into_iter().map(|(part, files)| Target::examine(part, files)).collect::<Result<_, _>>()?;
-        // `deploy` does this itself, for all hosts before it changes the first.
+        // `deploy` reviews the changes itself, for all hosts before it changes the first.
         if !self.is_from_deploy() {
             self.review_changes(&targets)?;
         }
@@ -160,6 +160,7 @@ impl Install {
             if state.has_changes {
                 steps.push("its files would change");
             }
+            // A foreign log directory belongs to another cluster or node.
             if let DiskState::Foreign(reason) | DiskState::Unusable(reason) = &state.disk {
                 steps.push(reason);
             }
@@ -179,8 +180,8 @@ impl Install {
         self.directory == Path::new("-")
     }
 
-    /// Prints the keys that change, and fails if that would delete records without consent. The files of an older
-    /// copy look like an edit.
+    /// Prints the keys that change, and fails if that would delete records without consent. Files from an outdated
+    /// copy of the host's directory look like an intended change.
     fn review_changes(&self, targets: &[Target]) -> Result<(), Failure> {
         for target in targets {
             let state = target.state()?;
@@ -260,19 +261,22 @@ struct Target {
 }
 
 impl Target {
-    /// Fails if a file was edited on this host, or if a wanted one is unusable.
+    /// Compares a part's `wanted` files, by name, with the installed ones, and changes nothing. Fails if a file was
+    /// edited on this host, or if a wanted one is missing or unusable.
     fn examine(part: Part, wanted: Files) -> Result<Target, Failure> {
         let group = system::group_of(part)?;
         let file =
             |name: &str| wanted.get(name).ok_or_else(|| Failure::new(format!("{}/ lacks {name}", part.folder())));
         // `effective` keeps the last value of a duplicate key. Its warnings are dropped.
         let (properties, _) = Properties::parse(part.properties_file(), file(part.properties_file())?)?.effective();
-        // A process does not start without the revocation list in a directory that `install` has written, so that file
-        // must be present.
+        // `CRL` is the certificate revocation list, without which the installed process would not start.
         file(CRL)?;
         if part == Part::Node {
+            // This fails if no authorizer is set, or if `super.users` lacks the principal of `deploy` or that of the
+            // node's certificate, `node.pem`.
             require_authorization(&properties, wanted.get("node.pem").map(Vec::as_slice))?;
         }
+        // The cluster id is needed to format the log directories, and to recognize one of another cluster.
         let disks = match part {
             Part::Node => Some(LogDirectories::of(&properties, &String::from_utf8_lossy(file(CLUSTER_ID)?))?),
             Part::Connect => None,
@@ -281,7 +285,8 @@ impl Target {
         let directory = Path::new(part.installed_directory());
         let mut by_path: BTreeMap<PathBuf, Vec<u8>> =
             wanted.iter().map(|(name, content)| (directory.join(name), content.clone())).collect();
-        // The node's systemd unit needs a drop-in file to write outside its state directory.
+        // The node's systemd unit may write only below its state directory. For paths elsewhere, this adds a drop-in
+        // file that permits them, which is installed like the other files.
         if let Some(disks) = &disks {
             by_path.extend(system::writable_paths_drop_in(&disks.written_paths()));
         }
@@ -289,10 +294,14 @@ impl Target {
         for sample in SAMPLES {
             samples.extend(files::read_if_present(Path::new(sample))?);
         }
+        // This fails for an edited file: one that is neither the wanted one, nor from an earlier `install`, nor a
+        // sample.
         let installation = Installation::examine(directory, by_path, &samples)?;
+        // This fails if a changed key or certificate would keep the process from starting, or its clients from
+        // connecting. The closure tells whether the install would change the file of this name.
         require_usable_keys(part, &properties, &wanted, &|name| installation.changes(&directory.join(name)))?;
 
-        // The package's sample is no earlier configuration of this cluster.
+        // If the installed properties are the package's sample, this is a first install, and no difference is reported.
         let installed = files::read_if_present(&directory.join(part.properties_file()))?;
         let mut difference = Difference::default();
         if let Some(installed) = installed.filter(|installed| !samples.contains(installed)) {
@@ -308,6 +317,7 @@ impl Target {
 
     fn state(&self) -> Result<State, Failure> {
         let pid = system::main_pid(self.part)?;
+        // This is true if an earlier `install` has begun to format the log directories and has not finished.
         let is_formatting = self.installation.is_formatting();
         // A worker has no disk, so it counts as formatted.
         let disk = self.disks.as_ref().map_or(DiskState::Formatted, |disks| disks.state(is_formatting));
@@ -322,8 +332,8 @@ impl Target {
         })
     }
 
-    /// Finds a typo before `deploy` has recorded its deployment, or has changed any host.
-    /// Only a running process is checked here, and its warnings are left to `write_files`.
+    /// Validates the wanted properties, so that a mistake shows before `deploy` has recorded its deployment or changed
+    /// any host. It does so only if the process runs, and leaves the warnings to `write_files`.
     fn check_properties(&self) -> Result<(), Failure> {
         if system::main_pid(self.part)?.is_none() {
             return Ok(());
@@ -345,8 +355,8 @@ impl Target {
         self.installation.apply(self.group, &properties, &check, &|| system::main_pid(part))
     }
 
-    /// Formats the empty log directories. The record brackets this, so that the files of a killed format are
-    /// recognized.
+    /// Formats the empty log directories. The installation's record notes the start and the end of this, so that the
+    /// files of a killed format are recognized.
     fn format(&mut self) -> Result<(), Failure> {
         let Some(disks) = &self.disks else { return Ok(()) };
         self.installation.begin_format()?;
@@ -369,6 +379,8 @@ impl Target {
         if self.part == Part::Node && system::main_pid(self.part)?.is_none() {
             system::print_node_warnings(&self.properties_path())?;
         }
+        // The start is recorded first, so that a kill in between cannot leave a node with data that seems never to have
+        // run.
         self.installation.mark_started()?;
         system::enable_and_restart(self.part)
     }

@@ -18,7 +18,8 @@ use super::{DiskState, State};
 use crate::setup::files::{self, Readers};
 use crate::setup::site::{CLUSTER_ID, CRL};
 
-/// A process whose identity directory has this file requires `crl.pem`.
+/// The record's file name. A process that finds this file in its identity directory does not start without `crl.pem`,
+/// because it would otherwise accept revoked keys again.
 const RECORD: &str = ".installed";
 /// The directory with the last version of each file that was removed or replaced. Only root can read it.
 const PREVIOUS: &str = ".previous";
@@ -42,7 +43,8 @@ struct Record {
     stage: Stage,
     /// A format has begun and not ended, so it may have left files in a log directory.
     is_formatting: bool,
-    /// The process that ran when a file changed that it reads only at its start.
+    /// The process that ran when a file changed that it reads only at its start. While it runs, a restart is due, even
+    /// if a later `install` finds no change.
     stale_pid: Option<u32>,
 }
 
@@ -62,8 +64,8 @@ pub(super) struct Installation {
 }
 
 impl Installation {
-    /// Fails if a file was edited. A file with the content of one of the `samples` was not.
-    /// `samples` are the example configurations that the package installs. It changes nothing.
+    /// Compares the installed files with the `wanted` ones, and changes nothing. Fails if a file was edited. A file
+    /// that equals one of the `samples`, the package's example configurations, does not count as edited.
     pub(super) fn examine(
         directory: &Path,
         wanted: BTreeMap<PathBuf, Vec<u8>>,
@@ -133,6 +135,7 @@ impl Installation {
         // Another cluster's data must not block the format after the operator has removed it.
         if self.record.stage == Stage::Started || matches!(state.disk, DiskState::Foreign(_)) {
             Ok(())
+        // `state.has_run` is true here if something other than `install`, such as a restore, has formatted the disk.
         } else if state.is_running || (self.record.stage == Stage::New && state.has_run) {
             self.mark_started()
         } else if self.record.is_formatting && state.disk == DiskState::Formatted {
@@ -174,15 +177,16 @@ impl Installation {
     ) -> Result<(), Failure> {
         let is_only_change = self.changes.keys().map(PathBuf::as_path).eq([properties]);
         let Some(content) = self.wanted.get(properties).filter(|_| is_only_change) else { return Ok(()) };
+        // `stage` writes the content beside the file under a hidden name, and returns that path.
         let staged = files::stage(properties, content, Readers::Group(group))?;
         let checked = check(&staged);
         files::remove(&staged)?;
         checked
     }
 
-    /// Makes the changes. The file `properties` comes last, and only if `check` accepts its next version, which may
-    /// refer to the other files. Otherwise those that the process reads at its start are put back. `running_pid`
-    /// returns the id of the process that uses the files.
+    /// Makes the changes. The configuration file `properties` comes last, and only if `check` accepts its next version,
+    /// which may refer to the other files. If `check` rejects it, the files that the process reads only at its start
+    /// are put back. `running_pid` returns the id of the process that uses the files, or `None` if it is stopped.
     pub(super) fn apply(
         &mut self,
         group: u32,
@@ -194,7 +198,7 @@ impl Installation {
         let earlier = self.record.clone();
         // The present content of each file to put back if `check` fails. `None` is a file that does not exist.
         let mut undo = BTreeMap::new();
-        // No revocation is ever taken back.
+        // The revocation list is never put back, because that would make revoked keys valid again.
         for path in self.changes.keys().filter(|path| self.is_read_at_start(path) && !path.ends_with(CRL)) {
             undo.insert(path.clone(), files::read_if_present(path)?);
         }
@@ -216,8 +220,10 @@ impl Installation {
                 self.write(path, content, group)?;
             }
         }
-        // The properties are checked even if only a file that they refer to has changed.
+        // The properties are checked even if only a file that they refer to has changed. Their own change always sets
+        // `needs_restart`, so none is skipped here.
         if let Some(content) = self.wanted.get(properties).filter(|_| needs_restart) {
+            // `check` reads a hidden copy beside the file, which replaces the file only if it passes.
             let staged = files::stage(properties, content, Readers::Group(group))?;
             if let Err(rejection) = check(&staged) {
                 files::remove(&staged)?;

@@ -1,4 +1,4 @@
-//! What a node's properties must keep, although a node would start without it.
+//! Checks that a node's properties keep authorization working. The node itself would start without these settings.
 
 use security::Principal;
 use terminal::exit::Failure;
@@ -6,10 +6,12 @@ use terminal::pairs::{self, Pairs};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
+/// The subject of the certificate with which `vltava setup deploy` authenticates.
 const ADMIN_SUBJECT: &str = "CN=admin,O=vltava-system";
 
-/// Fails if every user could do everything, or if the nodes or `deploy` would lose their permissions. `certificate` is
-/// the content of `node.pem`.
+/// Fails if every user could do everything, or if the nodes or `deploy` would lose their permissions. Both authenticate
+/// with certificates, whose subjects must be super users. `certificate` is the content of `node.pem`. Without it, the
+/// nodes' principal is not checked.
 pub(in crate::setup) fn require_authorization(properties: &Pairs, certificate: Option<&[u8]>) -> Result<(), Failure> {
     let value = |key: &str| pairs::value(properties, key).unwrap_or_default().trim();
     if value(AUTHORIZER).is_empty() {
@@ -19,7 +21,9 @@ pub(in crate::setup) fn require_authorization(properties: &Pairs, certificate: O
         )));
     }
 
-    // With these, the file does not show the principals. `deploy --restart-now` undoes a mistake there.
+    // With mapping rules or a `${provider:key}` variable, the file does not show the principals, so they are not
+    // checked. If a mistake there locks `deploy` out, `deploy --restart-now` can apply a corrected file, because it
+    // restarts the node without querying the cluster.
     let has_mapping =
         properties.iter().any(|(key, rules)| key.ends_with("ssl.principal.mapping.rules") && rules != "DEFAULT");
     if has_mapping || config::has_variable(value(SUPER_USERS)) {

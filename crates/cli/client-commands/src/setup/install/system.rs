@@ -128,7 +128,8 @@ pub(super) fn print_node_warnings(file: &Path) -> Result<(), Failure> {
     run_check(Part::Node, &["serve", "--check", "--offline"], file, Warnings::Print).map(drop)
 }
 
-/// Fails unless a part that runs now would start again with this file.
+/// Fails unless a part that runs now would start again with `file`, a staged copy of its new properties. The caller
+/// installs that copy only after this has succeeded.
 pub(super) fn check_properties(part: Part, file: &Path, warnings: Warnings) -> Result<(), Failure> {
     let command: &[&str] = match part {
         Part::Node => &["serve", "--check"],
@@ -139,7 +140,8 @@ pub(super) fn check_properties(part: Part, file: &Path, warnings: Warnings) -> R
         return Ok(());
     }
 
-    // The output also lists the inherited keys, and the ports and directories that the running process has.
+    // Only the real errors are shown. The output also lists the settings that the check has derived, and reports the
+    // running process's own ports and directories as in use.
     let errors: Vec<&str> =
         printed.lines().filter(|line| line.starts_with("error:") && !line.contains(" in use")).collect();
     Err(Failure::new(format!(

@@ -115,10 +115,13 @@ impl CopyTopic {
 
     /// Runs the whole copy, or continues an interrupted one.
     async fn copy(&self, connect: &Connect) -> Result<Report, Failure> {
+        // These are the client settings of the profile and the flags, with the Schema Registry's URL. `Subjects` copies
+        // the topic's subjects in that registry.
         let settings = self.registry.settings(connect, &[])?;
         let subjects = Subjects::new(&settings)?;
         let mut pairs = settings.pairs.clone();
-        // The source may hold records that fit its limit only when they are compressed.
+        // The source may hold records that fit `max.message.bytes` only when they are compressed, so the producer uses
+        // lz4 unless the settings choose a codec.
         default(&mut pairs, "compression.type", "lz4");
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
         settings.warn(&warnings);
@@ -126,11 +129,14 @@ impl CopyTopic {
 
         // A layout is a topic's id, partition count, replication factor and configuration.
         let source = Layout::of(&admin, &self.source).await?;
+        // `open` creates the target like the source, or checks that an existing one can take the records.
         let target = Target::open(&admin, &self.target, &self.source, &source).await?;
+        // The progress is stored as the committed offsets of a group on the target's partitions.
         let progress = Progress::new(&admin, &self.target, source.id, target.id);
         // For each partition, this is where an earlier run has stopped, or else the start.
         let resumed = progress.load(source.partitions).await?;
-        // An existing target may still have settings that would replace or reject the records' timestamps.
+        // An existing target may have settings that would replace or reject the records' timestamps. This changes them
+        // until `restore_keys`.
         target.accept_any_time(&admin).await?;
 
         let is_resumed = resumed.iter().any(|partition| partition.next_offset > 0);
@@ -138,18 +144,24 @@ impl CopyTopic {
         let started_ms = Clock::system().now_ms();
         let transfer =
             Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
+        // `has_schemas` says whether the keys and the values seemed to have schema ids. `has_skipped` is set if
+        // retention deleted records before the run had read them.
         let Copied { count: copied, has_schemas, has_skipped } = transfer.run(resumed).await?;
-        // While the copy was interrupted, or among the offsets that it skipped, the source may have removed a
-        // tombstone. The target would then keep a deleted key, which the comparison finds.
+        // A compacted source may have removed a tombstone before the copy read it: during an interruption, among the
+        // skipped offsets, or because the run took `delete.retention.ms` or longer. The target would then keep a
+        // deleted key, for which `compare` fails.
         if tombstones::may_be_missed(&source, started_ms, is_resumed || has_skipped) {
             tombstones::compare(&client, [&self.source, &self.target], &source).await?;
         }
 
+        // This returns the target's subjects that have the source's schemas. A failure is only a warning, because the
+        // records are usable without their subjects.
         let subjects = subjects.copy(&self.source, &self.target, has_schemas).await;
         // The target gets the source's timestamp and schema validation settings only when it has its records and
         // subjects.
         target.restore_keys(&admin, &source).await?;
-        // The progress is deleted last, so that a run that fails before can be repeated.
+        // The progress is deleted last, so that a run that fails before can be repeated. A failure here is only a
+        // warning.
         progress.delete().await;
 
         let mut report = Report::new();

@@ -1,8 +1,9 @@
 //! The progress of a copy, as the committed offsets of a group on the target's partitions.
 //!
-//! Before a round writes to a partition, it commits the target offset of its first record. The commit's metadata lists
-//! the source offsets of the round's records. So the target's end offset names the last record that has arrived, even if
-//! either topic is compacted in between. The group is deleted when the copy is complete.
+//! A copy writes in rounds, each with a limited number of records. Before a round writes to a partition, it is
+//! *announced*: the copy commits the target offset of its first record, with the source offsets of its records as the
+//! metadata. So the target's end offset names the last record that has arrived, even if either topic is compacted in
+//! between. The group is deleted when the copy is complete.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use vltava_client::{Admin, CommittedOffset, IsolationLevel, OffsetSpec};
 
 /// With this many ranges, the metadata stays below the default `offset.metadata.max.bytes` of 4096.
 const MAX_RANGES: usize = 140;
-/// The last requests of a killed run may still be on their way. The end offsets count when they stay the same this long.
+/// The end offsets are trusted once they stay the same this long. It is also the delay before a commit is retried.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// The group's coordinator may learn of a new target a moment after its leaders.
 const MAX_COMMIT_ATTEMPTS: u32 = 10;
@@ -49,9 +50,10 @@ impl Round {
         let range = |text: &str| {
             let (first, count) = text.split_once('+')?;
             let first: Offset = first.parse().ok()?;
+            // A round has at most the records of one poll, so a count fits 16 bits.
             Some(first..first.checked_add(count.parse::<u16>().ok()?.into())?)
         };
-        // Some builds have appended `@` and a time.
+        // A suffix of `@` and a time, which other builds of Vltava may have written, is ignored.
         text.split('@').next()?.split(' ').map(range).collect::<Option<_>>().map(Round)
     }
 }
@@ -59,7 +61,8 @@ impl Round {
 /// Where the copy of one partition continues.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Resumed {
-    /// The source offset at which reading starts.
+    /// The source offset at which reading starts. The records in `arrived` are read again, to compare them with the
+    /// target's.
     pub(super) read_from: Offset,
     /// The source offsets of the last round's records that have arrived. They are the last of the target.
     pub(super) arrived: Vec<Offset>,
@@ -97,12 +100,16 @@ impl<'a> Progress<'a> {
     }
 
     /// Where each partition continues, by its number.
+    /// `partitions` is their count. It fails if a partition of the target does not have exactly what the copy has
+    /// written, so a new copy needs a target that has never had records.
     pub(super) async fn load(&self, partitions: i32) -> Result<Vec<Resumed>, Failure> {
         let partitions: Vec<_> = (0..partitions).map(|number| TopicPartition::new(self.target, number)).collect();
         let mut rounds = BTreeMap::new();
         let listed = self.admin.list_group_offsets(&self.group, Some(&partitions)).await;
         for (partition, committed) in listed.map_err(|error| self.failure(error))? {
+            // A partition has no committed offset if no round was announced for it.
             let Some(committed) = committed.map_err(|error| self.failure(error))? else { continue };
+            // Metadata with another prefix belongs to another copy, and counts as no progress.
             if let Some(round) = committed.metadata.strip_prefix(&self.prefix).and_then(Round::decode) {
                 rounds.insert(partition, (committed.offset, round));
             }
@@ -179,7 +186,8 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// False once another producer has written more than a round, so that the wait for it ends.
+/// False if an end offset lies outside the announced round. `load` then stops waiting, because the end offsets never
+/// settle while another producer writes.
 fn fits(rounds: &BTreeMap<TopicPartition, (Offset, Round)>, ends: &BTreeMap<TopicPartition, Offset>) -> bool {
     ends.iter().all(|(partition, end)| Resumed::of(rounds.get(partition).cloned(), *end).is_some())
 }

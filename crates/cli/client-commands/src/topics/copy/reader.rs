@@ -11,7 +11,7 @@ use types::{Offset, TopicPartition};
 use vltava_client::{ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec};
 
 const POLL: Duration = Duration::from_millis(50);
-/// The most records of a round. Each round costs a commit.
+/// The maximum number of records that one call of `next` returns. The copy commits after each call.
 const MAX_POLL_RECORDS: usize = 10_000;
 const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -84,12 +84,14 @@ impl Reader {
         }
 
         let before = self.remaining();
-        // The positions decide when a partition is finished, because its last offsets may have no record to deliver.
+        // The positions decide when a partition is finished, because its last offsets may have no record to deliver,
+        // such as those of transaction markers and aborted records.
         for (partition, position) in self.consumer.positions() {
             self.unread.entry(partition).and_modify(|(at, _)| *at = position.offset);
         }
         let finished = self.unread.extract_if(.., |_, (position, end)| position >= end);
         let finished: Vec<TopicPartition> = finished.map(|(partition, _)| partition).collect();
+        // A finished partition is paused, so that the consumer does not fetch the records after its end.
         self.consumer.pause(&finished)?;
         self.stalled = if self.remaining() < before { Duration::ZERO } else { self.stalled + began.elapsed() };
         self.check_stall().map(|()| Some(records))

@@ -23,13 +23,15 @@ impl Subjects {
         Ok(Subjects { client: connection::named(settings)?.or_else(|| connection::unnamed(settings)) })
     }
 
-    /// Returns the target's subjects that have the source's schemas. `has_schemas` says whether the keys and the values
-    /// seemed to have one. The records are usable without a subject, so a failure is a warning.
+    /// Copies the subjects of the topic `source` to those of `target`, and returns the names of the copies.
+    /// `has_schemas` says whether the keys and the values seemed to have a schema. The records are usable without a
+    /// subject, so a failure is a warning.
     pub(super) async fn copy(&self, source: &str, target: &str, has_schemas: [bool; 2]) -> Vec<String> {
         let mut copied = Vec::new();
         let has_schema = has_schemas.contains(&true);
         let Some(client) = &self.client else {
             if has_schema {
+                // The two commands are those of the pipe that `remedy` suggests.
                 terminal::warn(&format!(
                     "no subject was copied, because no registry is named; with `--registry URL` in both commands, {}",
                     remedy(source, target, "value")
@@ -64,6 +66,7 @@ impl Subjects {
                 Err(error) => format!("{error}; {}", remedy(source, target, &suffix)),
             };
             has_warned = true;
+            // `visible` escapes control characters, because the text comes from the registry.
             terminal::warn(&terminal::visible(&format!("the subject {from} was not copied: {cause}")));
         }
         if has_schema && copied.is_empty() && !has_warned {
@@ -116,6 +119,7 @@ async fn copy_subject(client: &Client, from: &str, to: &str) -> Result<bool, Err
 
     let include_inherited = false;
     let config = client.config(Some(from), include_inherited).await?;
+    // Normalization could change a schema's text, which would give it another id.
     let normalize = false;
     let mut is_relaxed = false;
     for version in &wanted[present.len()..] {

@@ -26,13 +26,15 @@ pub(super) struct Target {
     relaxed: Vec<(&'static str, &'static str)>,
     /// Whether one of them still has to be changed.
     needs_change: bool,
-    /// The keys that turn on the source's schema validation. A target that has them already keeps them.
+    /// The keys that turn on the source's schema validation. A new target has them off until the copy is complete, and
+    /// an existing one keeps its values until then.
     validation_keys: Vec<&'static str>,
 }
 
 impl Target {
-    /// Creates the topic, or checks that an existing one can take the records.
-    /// A `Layout` is a topic's id, partition count, replication factor and configuration.
+    /// Creates the topic `name` like the source, or checks that an existing one can take the records.
+    /// A `Layout` is a topic's id, partition count, replication factor and configuration. Its `value` returns the
+    /// effective value of a key.
     pub(super) async fn open(admin: &Admin, name: &str, source_name: &str, source: &Layout) -> Result<Target, Failure> {
         // A time key is strict if it has another value than the one that keeps timestamps. It is returned with that
         // one. An empty value means that the broker has no such key.
@@ -40,6 +42,8 @@ impl Target {
             TIME_KEYS.into_iter().filter(|(key, keeping)| ![*keeping, ""].contains(&layout.value(key))).collect()
         };
         let relaxed = strict_keys(source);
+        // The request copies the source's layout, except that the strict time keys and the schema validation are off
+        // until `restore_keys` sets them.
         let request = relaxed.iter().fold(source.new_topic(name), |topic, (key, value)| topic.config(*key, *value));
         let validates = |key: &&str| SchemaOptions::is_turned_on_by(key, source.value(key));
         // The switches are the keys that turn on the schema validation of record keys and of values.
@@ -50,6 +54,7 @@ impl Target {
             match outcome {
                 Ok(_) => {}
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    // `restore_keys` will overwrite these keys of the existing topic.
                     for key in relaxed.iter().map(|(key, _)| key).chain(&validation_keys) {
                         terminal::warn(&format!("{name} gets the source's {key} when the copy is complete"));
                     }
@@ -100,6 +105,8 @@ impl Target {
         Ok(Target {
             name: name.to_owned(),
             id: own.id,
+            // If the limit is unknown, 0 makes the copy treat every record as one that the broker may reject for its
+            // size.
             max_message_bytes: own.value("max.message.bytes").parse().unwrap_or(0),
             is_compacted: own.value("cleanup.policy").contains("compact"),
             needs_change: !own_strict.is_empty(),

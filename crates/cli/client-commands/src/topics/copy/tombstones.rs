@@ -16,12 +16,14 @@ use crate::topics::layout::Layout;
 
 /// More keys than this are compared in several passes.
 const MAX_KEYS: usize = 4_000_000;
-/// Compaction can move a key beyond the end offset of a read, so the new records are read too.
+/// How often a pass reads the source, each time from where the last read ended. During a read, compaction can remove a
+/// key's record in favor of a newer one beyond that read's end offset.
 const SOURCE_READS: u32 = 3;
 
 /// Whether the source may have removed a tombstone before a copy that started at this time has read it.
 /// `has_gap` says that the copy was resumed, or has skipped deleted offsets.
 pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> bool {
+    // The value is empty if the broker has not reported it. With 0, every copy of a compacted topic is then compared.
     let retention_ms: i64 = source.value("delete.retention.ms").parse().unwrap_or(0);
     source.value("cleanup.policy").contains("compact")
         && (has_gap || Clock::system().now_ms() - started_ms >= retention_ms)
@@ -29,6 +31,7 @@ pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> 
 
 /// Fails if the target has a value for a key of which the source has no record.
 /// `name` is the source's name, and `source` has its partition count and configuration.
+/// The target has the same partition count, because a copy keeps each record's partition.
 pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], source: &Layout) -> Result<(), Failure> {
     let from_start = |topic: &str| (0..source.partitions).map(|index| (TopicPartition::new(topic, index), 0)).collect();
     // Retention removes an older key without a tombstone, and will remove it from the target too.
@@ -36,8 +39,8 @@ pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], so
     let retention_ms = retention_ms.filter(|ms| *ms >= 0 && source.value("cleanup.policy").contains("delete"));
     let retained_from_ms = retention_ms.map_or(i64::MIN, |ms| Clock::system().now_ms() - ms);
 
-    // Each pass covers the range of key hashes that fits in memory. It collects the target's keys that have a value,
-    // and removes those that the source has. Any key that is left was deleted from the source.
+    // Each pass covers the range of key hashes that fits in memory. It collects the target's keys that have a value in
+    // `keys.places`, and removes those that the source has. Any key that is left was deleted from the source.
     let mut next_hash = Some(0);
     while let Some(first_hash) = next_hash {
         let mut keys = LiveKeys::new(first_hash, MAX_KEYS);

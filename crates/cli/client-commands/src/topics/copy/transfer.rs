@@ -1,4 +1,7 @@
 //! Copies records in rounds: read, announce the round, write it, and wait until all of it is acknowledged.
+//!
+//! To announce a round is to store its source and target offsets in the cluster, so that a later run can continue an
+//! interrupted copy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -57,6 +60,7 @@ impl Transfer<'_> {
         let partitions: Vec<_> =
             (0..resumed.len() as i32).map(|index| TopicPartition::new(self.source, index)).collect();
         let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
+        // The reader ends at the offsets that the partitions have now.
         let mut reader = Reader::new(self.config.client.clone(), starts.collect()).await?;
         let producer = Producer::new(self.config.clone())?;
         warn_of_deleted(&producer.admin(), partitions.iter().zip(&lanes)).await;
@@ -84,14 +88,16 @@ impl Transfer<'_> {
     /// Reads the records that the last round of an earlier run has left in the target.
     /// Returns a lane for each partition, with the hashes of those records, which `enqueue` compares with the source's.
     async fn lanes(&self, resumed: &[Resumed]) -> Result<Vec<Lane>, Failure> {
-        // `arrived` has the source offsets of those records. They are the target's last, so this is the target offset
-        // of the first of them.
+        // `arrived` has the source offsets of those records, and `next_offset` is the target's end offset. They are the
+        // target's last records, so this is the target offset of the first of them.
         let first_arrived = |partition: &Resumed| partition.next_offset - partition.arrived.len() as i64;
         let mut lanes = Vec::new();
         let mut starts = BTreeMap::new();
         for (number, partition) in (0..).zip(resumed) {
             lanes.push(Lane {
                 written_through: partition.arrived.last().copied(),
+                // An empty target partition has had no write. If no record of the last round has arrived, the first
+                // unwritten offset is `read_from`, where that round starts.
                 unread_from: (partition.next_offset > 0)
                     .then(|| partition.arrived.last().map_or(partition.read_from, |last| last + 1)),
                 expected: BTreeMap::new(),
@@ -106,11 +112,13 @@ impl Transfer<'_> {
             return Ok(lanes);
         }
 
+        // The reader ends at the target's current end offsets.
         let mut reader = Reader::new(self.config.client.clone(), starts).await?;
         while let Some(records) = reader.next().await? {
             for record in records {
                 let number = record.partition.partition as usize;
                 let index = (record.offset - first_arrived(&resumed[number])) as usize;
+                // A record beyond `arrived` was written after the progress was loaded, so the copy cannot continue.
                 let source_offset = resumed[number].arrived.get(index).ok_or_else(|| diverged(&self.target.name))?;
                 lanes[number].expected.insert(*source_offset, hash(&record));
             }
@@ -203,13 +211,15 @@ impl Transfer<'_> {
                 let written = delivery.await.map_err(|error| {
                     Failure::new(format!("{error}; when that is fixed, the same command continues the copy"))
                 })?;
-                // Another offset means that the target has records that this copy did not write.
+                // Another offset means that the target has records that this copy did not write. The offset is `None`
+                // if the broker has reported the batch as a duplicate without one.
                 if written.offset.is_some_and(|offset| offset != announced) {
                     return Err(diverged(&self.target.name));
                 }
             }
             Ok(())
         };
+        // `explained` shows this message only if the wait is long.
         waiting::explained("the brokers have not acknowledged the last records", all).await
     }
 }

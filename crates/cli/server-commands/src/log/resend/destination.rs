@@ -177,14 +177,15 @@ impl Target<'_> {
         producer.commit_transaction().await.map_err(Failure::new)
     }
 
-    /// The stored text of an epoch's progress, which is empty if there is none.
+    /// The stored text of the progress for the saved batches of one leader epoch. It is empty if there is none.
     async fn stored(&self, epoch: LeaderEpoch) -> Result<String, Failure> {
         let (group, partition) = self.progress_key(epoch);
         let wanted = Some(std::slice::from_ref(&partition));
         let mut reads = 0;
         loop {
-            // A committed transaction takes effect a little later, and an older progress would repeat its records. So a
-            // run that writes asks for stable offsets, which fail with UNSTABLE_OFFSET_COMMIT until then.
+            // A committed transaction takes effect a little later, and an older progress would repeat its records. So
+            // a run that writes requests stable offsets, which fail with UNSTABLE_OFFSET_COMMIT until then. A dry run,
+            // which has no writer, sends nothing that could be repeated.
             let listed = if self.writer.is_some() {
                 self.admin.list_stable_group_offsets(&group, wanted).await
             } else {
@@ -193,6 +194,8 @@ impl Target<'_> {
             reads += 1;
 
             match listed.and_then(|mut offsets| offsets.remove(&partition).transpose()) {
+                // The response may lack the partition, or have no committed offset for it. Both mean that there is no
+                // progress.
                 Ok(found) => return Ok(found.flatten().map(|committed| committed.metadata).unwrap_or_default()),
                 Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) && reads < MAX_UNSTABLE_READS => {
                     tokio::time::sleep(UNSTABLE_BACKOFF).await;
@@ -255,7 +258,8 @@ impl Destination for Target<'_> {
     }
 
     async fn checkpoint(&self, copy: &Listed, next: Offset) -> Result<(), Failure> {
-        // The cluster keeps no progress in this mode, so the copy is marked after each round.
+        // The cluster keeps no progress in this mode. So after each round, `mark` stores in the copy that its records
+        // before `next` were sent. A dry run stores nothing.
         if self.is_local && self.writer.is_some() {
             Locations(self.admin).mark(copy, self.topic, next).await?;
         }

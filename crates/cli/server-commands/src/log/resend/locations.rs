@@ -1,7 +1,10 @@
 //! Finds, reads, marks and deletes copies: in directories of this machine, or through the brokers.
 //!
 //! A copy is a directory with records that a broker saved before it truncated its log. The broker's note in it says
-//! when that was, and which offsets it has.
+//! when that was, and which offsets it has. Its *progress* says how far it has been sent to each topic.
+//!
+//! A copy is *unconfirmed* if the cluster may still have its records, and *split* if it starts with a transaction that
+//! a failover has split.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,9 +30,10 @@ pub(super) struct Listing {
     pub(super) missing: Vec<(NodeId, String)>,
 }
 
-/// The copies below these paths, and those beside them that end at their start or start at their end.
-/// Such a neighbour may have the other part of a transaction.
+/// The copies at or below these paths, and their neighbours. A neighbour is another copy of the same partition whose
+/// offsets directly precede or follow those of the copy. It may have the other part of a transaction.
 pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
+    // The directories that contain a segment. Their paths are canonical, so that each copy is listed only once.
     let mut named = BTreeSet::new();
     for (file, _) in files::find(paths)?.into_iter().filter(|(_, kind)| *kind == FileKind::Log) {
         named.extend(file.canonicalize()?.parent().map(Path::to_owned));

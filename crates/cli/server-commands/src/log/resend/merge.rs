@@ -70,7 +70,8 @@ impl<S> Stream<'_, S> {
     }
 
     /// The offset before which the copy's own progress says that the records of this batch are sent.
-    /// It is 0, which covers no record, if the batch is not due or that progress does not count for it (`is_tracked`).
+    /// It is 0, which covers no record, if the batch is not due or is not tracked. A batch is not tracked if an earlier
+    /// run may have passed it unsent, because its transaction was still open at the end of the copy.
     fn sent_before_in(&self, header: &Header) -> Offset {
         if self.copy.is_due(header) == Some(true) && self.copy.is_tracked(header) { self.sent_before } else { 0 }
     }
@@ -113,6 +114,7 @@ pub(super) async fn send(
             copy,
             reader,
             head,
+            // The scope is the set of batches of which this copy decides whether they are sent.
             span: Span::new(copy.scope()),
             sent_before,
             counts: Counts::default(),
@@ -221,6 +223,7 @@ async fn send_epoch<S: Source>(
     Ok(progress)
 }
 
+/// The progress to store: the streams' current spans, and those stored spans that they do not include.
 fn progress_of<S>(streams: &[Stream<'_, S>], verified: &Verified) -> Progress {
     let spans: Vec<&Span> = streams.iter().map(|stream| &stream.span).collect();
     verified.progress_with(&spans)
@@ -228,6 +231,8 @@ fn progress_of<S>(streams: &[Stream<'_, S>], verified: &Verified) -> Progress {
 
 /// Adds the batches of one offset to the spans and counts of their streams, and returns the records to be sent.
 /// Records are compared, not digests, because compaction can leave the replicas with different parts of a batch.
+/// Each batch comes with the index of its stream. `verified.sent` has the digests of the batches that an earlier run is
+/// proven to have sent.
 fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: &Verified) -> Vec<Record> {
     // `finished` has the records that need no more sending. It starts with those that an earlier run has sent.
     let mut finished = RecordSet::default();
@@ -255,10 +260,12 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
         }
     }
 
-    // An abort counts last, because another cluster may have committed the same batch.
+    // Records that are known not to be due, such as aborted ones, must not count as undecided below. They are added
+    // only after the sending, because a copy from another cluster may have committed an equal batch.
     for (index, Batch { header, records, .. }) in batches {
         let copy = streams[*index].copy;
-        // The scope has the batches that this copy decides on, so here "not due" is final.
+        // The scope has the batches whose outcome this copy decides. Outside it, "not due" says nothing about whether
+        // the records of another copy must be sent.
         if copy.is_due(header) == Some(false) && copy.scope().has(header) {
             for record in records {
                 finished.insert(header, record);

@@ -5,7 +5,8 @@
 //!
 //! A copy is a directory with such records, and with the broker's note about the truncation. A batch is due if the
 //! cluster has lost it and it is committed. The progress, which says what has been sent, is kept in the cluster. A copy
-//! is marked when its own progress file says so too.
+//! is marked when its own progress file says so too. `Listed::noted` reads a number from the note, and
+//! `Listed::sent_before` reads the mark: the offset before which the records were sent to a topic, or 0.
 
 mod destination;
 mod locations;
@@ -224,6 +225,7 @@ impl Run<'_> {
             terminal::warn(&format!("topic {topic} is left out, because it is internal; {discard}"));
             return Ok(());
         }
+        // This is true of a Streams repartition topic and of a dead-letter topic.
         if options.topic.is_none() && destination::is_written_again(admin, topic).await {
             terminal::warn(&format!(
                 "topic {topic} is left out, because its application writes these records again when it processes its \
@@ -236,16 +238,20 @@ impl Run<'_> {
         if !options.allow_compacted {
             destination::check_not_compacted(admin, destination_topic).await?;
         }
-        // An operator who names a path has chosen the copy, which may come from another cluster.
         let keeps_partition = options.topic.is_none();
+        // The topic id serves to reject the copies of a deleted topic. `None` skips that check with `--topic`, and with
+        // a path, by which the operator has chosen a copy that may come from another cluster.
         let current_topic_id =
             if keeps_partition && options.paths.is_empty() { destination::topic_id(admin, topic).await? } else { None };
         let is_local = options.local_progress;
+        // The writer is this topic's producer. It must start before any progress is read, because that ends the
+        // transaction that an earlier run has left open.
         let writer =
             if options.dry_run { None } else { Some(Writer::start(admin, config.clone(), topic, is_local).await?) };
 
         let mut partitions: BTreeMap<&TopicPartition, Vec<&Listed>> = BTreeMap::new();
         for copy in copies {
+            // A copy whose note has no topic id passes the check.
             if copy.topic_id().zip(current_topic_id.as_deref()).is_some_and(|(saved, current)| saved != current) {
                 let message = format!(
                     "it belongs to a deleted topic of the same name: --topic sends its records to another topic, and \
@@ -257,6 +263,8 @@ impl Run<'_> {
             }
         }
         for (origin, copies) in partitions {
+            // `seen` caches the progress that is stored in the cluster, and `sent` counts records for the progress
+            // line.
             let target = Target {
                 admin,
                 writer: writer.as_ref(),
@@ -290,7 +298,8 @@ impl Run<'_> {
             }
         };
 
-        // The cluster's progress expires, and that in a copy does not. So the copies stay while an unmarked one may.
+        // The progress in the cluster expires, but a mark does not. An unmarked copy may later need the mark of another
+        // copy to show that its records were sent, so none is deleted unless all are known, read and marked.
         let are_all_marked = self.mark(target.topic, &copies, &counts).await;
         let proven = proven_sent(&copies, &counts);
         let may_delete = self.options.delete && self.is_complete && are_all_read && are_all_marked;
@@ -326,7 +335,7 @@ impl Run<'_> {
             replicas.any(|replica| replica.listed.sent_before(target.topic) > 0)
         };
         for copy in copies {
-            // A copy without batches has no epochs, and nothing to send.
+            // `epochs` has the leader epochs of the first and the last batch. A copy without batches sends nothing.
             let Some((epoch, _)) = copy.epochs else { continue };
             // The range starts at 0, because `noted` returns -1 if the note has no time.
             let is_old = (0..self.expired_before_ms).contains(&copy.listed.noted("time.ms"));
@@ -383,6 +392,7 @@ impl Run<'_> {
     async fn mark(&mut self, topic: &str, copies: &[Saved], counts: &[Counts]) -> bool {
         let mut are_all_marked = true;
         for (copy, counts) in copies.iter().zip(counts) {
+            // `counts.next` is the offset after the copy's last due record.
             let is_outdated = !self.options.dry_run && counts.next > copy.listed.sent_before(topic);
             if is_outdated && let Err(error) = self.locations.mark(&copy.listed, topic, counts.next).await {
                 self.report.refuse("copy", &copy.listed, format!("it is sent, but cannot be marked as sent: {error}"));
@@ -431,10 +441,11 @@ impl Row {
     }
 }
 
-/// For each copy, whether a successful run has proven that it is no longer needed. A guess keeps all copies, because
-/// the others have the markers of its transactions.
-/// The guess is that the partition still has the records that a copy leaves out (see `Saved::skips_on_a_guess`). A copy
-/// is also needed while it has undecided records, whose transaction has no marker.
+/// For each copy, whether a successful run has proven that it is no longer needed.
+///
+/// A copy may leave out records on the guess that the partition still has them (see `Saved::skips_on_a_guess`). Then
+/// all copies stay, because the others have the markers of its transactions. A copy is also needed while it has
+/// undecided records, whose transaction has no marker.
 fn proven_sent(copies: &[Saved], counts: &[Counts]) -> Vec<bool> {
     let has_guess = copies.iter().any(Saved::skips_on_a_guess);
     counts.iter().map(|count| !has_guess && count.undecided == 0).collect()

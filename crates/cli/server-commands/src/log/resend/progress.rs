@@ -4,8 +4,8 @@
 //! name, can have all three. So only digests prove that a batch is sent. A span has the sum of its batches' digests,
 //! which a copy with the same batches reproduces. Replicas differ at their ends, so it also lists its last digests.
 //!
-//! A copy has the records that a broker saved before it truncated its log. A batch is due if the cluster has lost it
-//! and it is committed. A digest is a hash of all bytes of a batch.
+//! A copy has the records that a broker saved before it truncated its log, and `vltava log resend` produces them again.
+//! A batch is due if the cluster has lost it and it is committed. A digest is a hash of all bytes of a batch.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -24,7 +24,8 @@ const MAX_LISTED_DIGESTS: usize = 64;
 /// Spans list fewer digests to fit this. With the id of a run, it fits the default `offset.metadata.max.bytes`.
 const MAX_TEXT_BYTES: usize = 4_000;
 
-/// The batches for which a copy decides whether they are sent.
+/// The batches that are finished once a copy has been sent. For the others, the copy does not decide whether they are
+/// sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     /// The scope has only these transactions. Otherwise it has everything else.
@@ -209,8 +210,9 @@ impl Verified {
             && self.spans.iter().any(|span| !span.is_known && span.span.may_have(&batch.header))
     }
 
-    /// The progress with this run's spans, which are in the order of their witnesses. They replace the stored spans
-    /// that they include, so the number of spans does not grow with batches or runs.
+    /// The progress to store. `current` has what this run has sent of each copy so far, in the order of the witnesses
+    /// that `Progress::verify` got. A stored span is dropped once a copy with all its batches has been sent across its
+    /// offsets, so the number of spans does not grow with batches or runs.
     pub(super) fn progress_with(&self, current: &[&Span]) -> Progress {
         // `current` has one span for each copy, so `get` skips the witnesses that combine several copies.
         let is_replaced = |stored: &StoredSpan| {
@@ -228,7 +230,8 @@ impl Verified {
         }
 
         let mut progress = Progress(spans);
-        // The text must fit in the metadata of an offset commit. Only the tails can shrink without forgetting a span.
+        // The text must fit in the metadata of an offset commit. Only the tails can shrink without forgetting a span,
+        // so a text that is too long even without them is returned as it is.
         let mut length = MAX_LISTED_DIGESTS;
         while length > 0 && progress.to_string().len() > MAX_TEXT_BYTES {
             length = length * 3 / 4;

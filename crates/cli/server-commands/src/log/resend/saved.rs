@@ -183,6 +183,7 @@ impl Saved {
         let mut reader = Reader::new(source, listed);
         while let Some(Batch { header, digest, records }) = reader.next_batch().await? {
             epochs = Some((epochs.map_or(header.leader_epoch(), |(first, _)| first), header.leader_epoch()));
+            // Control batches and batches without records have nothing to send.
             if let Some(last) = records.last().filter(|_| !header.is_control()) {
                 batches.push(Summary { header, digest, last: last.offset });
             }
@@ -194,12 +195,14 @@ impl Saved {
             }
             for record in records.iter().filter(|_| header.is_control()) {
                 let marker = EndTransactionMarker::parse(record.key.as_deref(), record.value.as_deref());
+                // A control record of another type gives `None`.
                 if let Some(marker) = marker.map_err(corrupt)? {
                     markers.entry(producer).or_default().push((record.offset, marker.committed));
                     open.remove(&producer);
                 }
             }
         }
+        // `link` fills in `later_outcomes` once all copies have been scanned.
         Ok(Saved {
             listed: listed.clone(),
             epochs,
@@ -219,7 +222,8 @@ impl Saved {
 
     /// Whether `other` has the end of a transaction that this copy leaves open.
     pub(super) fn is_continued_by(&self, other: &Saved) -> bool {
-        // A log is truncated from its end. A later copy with the next offsets has records that were written since.
+        // A log is truncated from its end, so the copy with the next offsets was saved first, or else it has records
+        // that were written since. `time.ms` is when a copy was saved. A copy that may be split is exempt.
         let is_same_log = self.listed.may_be_split() || other.listed.noted("time.ms") <= self.listed.noted("time.ms");
         // Leader epochs never decrease within a log, so the next copy cannot start with a lower one than this one ends
         // with.
@@ -259,9 +263,11 @@ impl Saved {
 
         let is_valid = if self.is_split {
             // A run without the next copy may have taken a split copy for a whole one, and passed its transactions.
+            // So the progress counts only if it ends at a batch that is due.
             outcome == Some(Some(true))
         } else {
             // A run with the next copy may have taken a whole copy for a split one, and passed its other records.
+            // So the progress does not count if it ends in a transaction whose outcome is unknown.
             !self.listed.may_be_split() || outcome != Some(None)
         };
         // A progress that cannot be trusted proves nothing, so it counts as 0.
@@ -276,7 +282,8 @@ impl Saved {
         self.is_split && !self.listed.is_split && self.batches.iter().any(|batch| is_committed(&batch.header))
     }
 
-    /// Makes those records due. The copy's own progress may have passed them, so it no longer counts.
+    /// Makes the records due that `skips_on_a_guess` reports. The copy's own progress may have passed them, so it is
+    /// discarded.
     pub(super) fn drop_guess(&mut self) {
         if self.skips_on_a_guess() {
             self.is_split = false;
@@ -297,6 +304,7 @@ impl Saved {
     pub(super) fn scope(&self) -> Scope {
         let named_transactions =
             self.open.iter().filter(|(producer, _)| self.later_outcomes.contains_key(*producer) == self.is_split);
+        // With `is_only`, the scope has only the named transactions. Otherwise it has everything but them.
         Scope {
             is_only: self.is_split,
             transactions: named_transactions.map(|(producer, offset)| (*producer, *offset)).collect(),

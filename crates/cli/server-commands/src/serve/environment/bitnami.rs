@@ -52,16 +52,20 @@ impl<'a> Users<'a> {
     }
 }
 
-/// The `sasl.jaas.config` of each SASL listener for which the variables have users.
+/// The `sasl.jaas.config` of each SASL listener and mechanism for which the variables have users, as configuration keys
+/// with their values. A controller listener with a user also gets its `sasl.enabled.mechanisms`.
 pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys, Failure> {
     let users = Users::of(variables)?;
     let listeners = settings.listeners();
     let mut keys = Keys::new();
 
-    // A broker connects to the controllers' listener without having it, and needs a login for that too.
+    // A broker connects to the controllers' listener without having it, and needs credentials for that too. On a
+    // controller, that name occurs twice, and the second pass sets the same keys.
     let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);
     for name in names.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl())) {
         let prefix = format!("listener.name.{}", name.to_lowercase());
+        // `None` means that the key has no prefix for a mechanism. The key with the listener's prefix overrides the one
+        // without it.
         let mut mechanisms = settings.listener_value(name, None, "sasl.enabled.mechanisms").items().to_vec();
         // `own` is the user as which this node authenticates at the listener, and `clients` are the further users it
         // accepts.
@@ -112,6 +116,7 @@ pub(super) fn scram_users(variables: &Variables, settings: &Settings) -> Result<
     let users = Users::of(variables)?;
     let mut records = Vec::new();
     for mechanism in settings.get_list("sasl.enabled.mechanisms").iter().filter(|name| name.starts_with("SCRAM-")) {
+        // The controllers' user is left out, because controllers cannot use SCRAM among themselves.
         for (name, password) in users.clients.iter().copied().chain(users.inter_broker) {
             // `scram_user` parses an argument of `--add-scram`. The name and the password are placeholders that the
             // closure resolves, so that they may contain commas and brackets.

@@ -10,7 +10,8 @@ const FULL_REPLICATION: usize = 3;
 const ADDED_LISTENER: &str = ",CONTROLLER://localhost:9093";
 
 /// Defaults that depend on which keys the operator has chosen.
-/// `chosen` has the keys of the file, the variables and `--set`.
+/// `chosen` has the keys of the file, the variables and `--set`. The caller lets them override the result.
+/// `is_bitnami` means that the variables were written for Bitnami's Kafka image, whose defaults then apply.
 pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
     let mut keys = Keys::new();
     let mut set = |key: &str, value: &str| drop(keys.insert(key.to_owned(), value.to_owned()));
@@ -26,7 +27,8 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
 
     // Without `listeners`, the node binds the advertised ports on all interfaces.
     let derived = chosen.get("advertised.listeners").map(|advertised| on_all_interfaces(advertised));
-    // A ZooKeeper-era configuration must reach its error, and not become a single node.
+    // A configuration for ZooKeeper must not become a single node. It gets no roles, so that the later validation
+    // rejects it and explains the change to KRaft.
     if has("process.roles") || has("zookeeper.connect") {
         if let Some(listeners) = &derived {
             set("listeners", listeners);
@@ -42,6 +44,8 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
     let listeners = derived.as_deref().unwrap_or("PLAINTEXT://:9092");
     let controller = if listeners.contains("CONTROLLER://") { "" } else { ADDED_LISTENER };
     set("listeners", &format!("{listeners}{controller}"));
+    // This address fits only the default listener. If the operator has chosen `advertised.listeners`, that overrides
+    // it.
     if !has("listeners") {
         set("advertised.listeners", "PLAINTEXT://localhost:9092");
     }
@@ -85,7 +89,7 @@ pub(super) fn for_internal_topics(settings: &Settings, is_bitnami: bool, warning
     // The number of brokers is an estimate. In a cluster of combined nodes it is the number of controllers.
     let brokers = match (settings.is_broker(), settings.is_controller()) {
         (true, true) => controllers,
-        // A broker cannot tell how many others there are. Bitnami's image assumes none.
+        // A broker cannot tell how many others there are. Bitnami's image assumes that there are none.
         (true, false) if is_bitnami => 1,
         _ => FULL_REPLICATION,
     };

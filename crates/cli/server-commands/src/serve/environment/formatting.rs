@@ -20,11 +20,13 @@ pub(super) const VARIABLES: &[&str] =
 /// The default of Apache's image. It is fixed so that the nodes of a compose file agree on it.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
-/// The format for empty directories. Fails if the variables name another cluster than the directories.
+/// The format for empty directories. Fails if the variables name another cluster than the metadata log directory.
+/// The format includes SCRAM credentials for the users in the variables of Bitnami's image.
 pub(super) fn plan(variables: &Variables, settings: &Settings) -> Result<Format, Failure> {
+    // The first of the variables for the cluster id that is set applies. Its name is kept for the error message.
     let named_id = VARIABLES[1..].iter().find_map(|name| Some((*name, variables.get(name)?.trim())));
     let directory = settings.metadata_log_dir();
-    // The start itself reports a directory that cannot be read.
+    // `identity` reads the directory's cluster id. Its error is ignored, because the node's startup reports it.
     if let (Some((name, id)), Ok(Some(stored))) = (named_id, LogDirectory::identity(&Disk::os(), Path::new(directory)))
         && stored != id
     {
@@ -49,7 +51,8 @@ pub(super) fn plan(variables: &Variables, settings: &Settings) -> Result<Format,
     })
 }
 
-/// A controller that names another one joins that one's quorum, and must never start a quorum of its own.
+/// Whether this node is a controller whose `controller.quorum.bootstrap.servers` names no other one. A controller that
+/// names another one joins that one's quorum, and must never start a quorum of its own.
 fn is_only_controller(settings: &Settings) -> bool {
     settings.is_controller() && !broker::names_other_controllers(settings)
 }

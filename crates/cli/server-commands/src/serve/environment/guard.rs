@@ -42,9 +42,12 @@ pub(super) fn asks_for_security(key: &str, value: &str) -> bool {
         && (in_value || words.any(|word| SECURITY_WORDS.iter().any(|start| word.starts_with(start))))
 }
 
-/// Fails for security variables that are not understood, and warns of those that no listener uses.
-/// `chosen` has the keys that the operator has set. `warnings` has those of the configuration, which name its unknown
-/// keys.
+/// Fails if an environment variable looks like a security setting, but stands for an unknown key or listener. Ignoring
+/// it would start the node without that protection. Also warns of SASL or TLS settings if no listener uses that
+/// feature.
+///
+/// `settings` is the parsed configuration, and `chosen` has the keys and values that the operator has set. `warnings`
+/// has the configuration's warnings, which name its unknown keys. This function adds to them and removes some.
 pub(super) fn check(
     variables: &Variables,
     settings: &Settings,
@@ -52,10 +55,12 @@ pub(super) fn check(
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Failure> {
     let mut errors = Vec::new();
+    // Each environment variable comes with the configuration key that its name stands for.
     for (name, key, value) in variables.settings() {
-        // A config provider may read the variable, as in `${env:KAFKA_ADMIN_PASSWORD}`.
+        // The operator's values may refer to the variable through a config provider, as in
+        // `${env:KAFKA_ADMIN_PASSWORD}`.
         if chosen.values().any(|value| value.contains(&format!(":{name}}}"))) {
-            // Such a variable stands for no key, so the warning about its key is dropped.
+            // Such a variable only holds a value, so the warning that its name is no known key is dropped.
             warnings.retain(|warning| warning.key() != key);
         } else if asks_for_security(&key, value) {
             errors.extend(unknown_listener(&key, settings).or_else(|| unknown_key(&key, warnings)).map(|cause| {
@@ -72,6 +77,7 @@ pub(super) fn check(
 
     // Each warning names one variable or key that is meant for the unused feature.
     let first_key = |word: &str| chosen.keys().map(String::as_str).find(|key| key.split('.').any(|part| part == word));
+    // The variables of Bitnami's Kafka image, such as `KAFKA_CLIENT_USERS`, configure SASL but have no `sasl` key.
     let login = bitnami::VARIABLES.iter().copied().find(|name| variables.get(name).is_some());
     warnings.extend(unused(settings, login.or(first_key("sasl")), "SASL", SecurityProtocol::has_sasl));
     warnings.extend(unused(settings, first_key("ssl"), "TLS", SecurityProtocol::has_tls));
@@ -103,7 +109,8 @@ fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
     }
 
     let name = rest.split('.').next()?.to_uppercase();
-    // The default protocol map has the four protocols as names, whether or not the node listens on them.
+    // The protocol map counts only if the operator has set it. The default map has the four protocols as names, whether
+    // or not the node listens on them.
     let is_mapped =
         settings.explicit("listener.security.protocol.map").is_some() && listeners.protocol_of(&name).is_some();
     let is_known =

@@ -100,7 +100,8 @@ impl Variables {
         Ok(keys)
     }
 
-    /// The variables that ask for something other than these settings. Variables for clients are left out.
+    /// The variables that `--from-env` would read and that `settings` does not agree with, for a warning to a node that
+    /// runs without that flag. Variables for clients are left out.
     pub(super) fn without_effect_on(&self, settings: &Settings) -> Vec<&str> {
         // Any other `KAFKA_*` variable is probably meant for a client.
         let is_setting = |name: &str, key: &str, value: &str| {
@@ -145,7 +146,8 @@ fn key_of(name: &str) -> String {
     }
 }
 
-/// The images write each value into a properties file, so its escapes and line continuations apply.
+/// Resolves the escapes and line continuations of a Java properties file. Kafka's container images write each
+/// variable's value into such a file, so a value that was written for them may rely on that.
 fn unescape(value: &str) -> String {
     let mut text = String::new();
     let mut rest = value;
@@ -167,7 +169,8 @@ fn unescape(value: &str) -> String {
                 text.push(character);
                 rest = &rest[4..];
             }
-            // Any other escaped character stands for itself, and a final backslash is dropped.
+            // Any other escaped character stands for itself, also the `u` of an invalid `\u`. A final backslash is
+            // dropped.
             (other, _) => text.extend(other),
         }
     }
@@ -177,6 +180,7 @@ fn unescape(value: &str) -> String {
 /// The password in a secret file, without surrounding white space. `name` is the variable, for error messages.
 fn password(name: &str, path: &Path) -> Result<String, Failure> {
     let failed = |reason: String| Failure::new(format!("{name}: {reason}"));
+    // `ask` reads the file, up to a size limit.
     let bytes = pairs::ask(Elsewhere::File(path)).map_err(failed)?;
     let text = config::text::decode_exactly(&bytes).map_err(|error| failed(format!("{}: {error}", path.display())))?;
     Ok(text.trim().to_owned())

@@ -1,4 +1,7 @@
 //! What a report lacks: a warning on standard error for each part, and the field `unknown` of its document.
+//!
+//! A missing *part* is something that the command could not read, such as the response of one broker. The *document* is
+//! the report as JSON, which `--json` prints instead of the text.
 
 use serde_json::Value;
 use vltava_client::{Admin, Unknowns};
@@ -20,9 +23,11 @@ impl Report {
     /// Warns of the missing parts that the report does not name yet, and adds them to its document.
     pub(super) fn add_unknowns(&mut self, as_json: bool) {
         let failures: Vec<String> = self.failures.iter().map(Trouble::text).collect();
+        // A command may have filled the field itself, and its entries are kept.
         let mut listed = self.document.get(FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
 
-        // A missing part needs no warning if the output that the user will see names it already.
+        // A missing part needs no warning if the output that the user will see names it already. With `as_json` the
+        // text is not printed, so its lines do not count.
         let mut reported: Vec<&str> = failures.iter().map(String::as_str).collect();
         reported.extend(listed.iter().filter_map(Value::as_str));
         if !as_json {

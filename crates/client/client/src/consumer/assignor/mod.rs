@@ -55,13 +55,16 @@ impl AssignmentStrategy {
     /// Assigns the partitions of all subscribed topics.
     pub(crate) fn assign(self, members: &[Member], counts: &PartitionCounts) -> Assignments {
         let mut members: Vec<&Member> = members.iter().collect();
+        // The result must not depend on the order in which the members are passed. `shared_sort_by_key` sorts as
+        // `sort_by_key` does, but all types share its machine code.
         members.shared_sort_by_key(|member| member.rank());
         match self {
             AssignmentStrategy::Range => range::assign(&members, counts),
             AssignmentStrategy::RoundRobin => round_robin::assign(&members, counts),
-            // The closure returns a member's previous partitions and their generation. A member of this eager assignor
-            // has revoked everything before it joins, so they come from its user data. Without valid user data it
-            // claims nothing, in the unknown generation -1.
+            // The closure returns a member's previous partitions and their generation. If several members claim a
+            // partition, the latest generation wins. With this assignor, a member revokes all its partitions before it
+            // joins, so only its user data has them. Without valid user data it claims nothing, in the unknown
+            // generation -1.
             AssignmentStrategy::Sticky => sticky::assign(&members, counts, |member| {
                 let user_data = member.subscription.user_data.as_ref();
                 user_data.and_then(protocol::sticky_from_bytes).unwrap_or((Vec::new(), -1))
@@ -69,7 +72,8 @@ impl AssignmentStrategy {
             AssignmentStrategy::CooperativeSticky => {
                 let owned = |member: &Member| {
                     let subscription = &member.subscription;
-                    // The user data has only the generation, which older subscription versions have no field for.
+                    // A member keeps its partitions during the rebalance, so its subscription lists them. The user data
+                    // has only the generation, for which older subscription versions have no field.
                     let user_data_generation =
                         subscription.user_data.as_ref().and_then(protocol::cooperative_from_bytes);
                     (subscription.owned.clone(), user_data_generation.unwrap_or(subscription.generation))

@@ -5,8 +5,9 @@ use types::TopicPartition;
 
 use super::{Assignments, Member, PartitionCounts, empty_assignments};
 
-/// Assigns each topic separately to its subscribers, in the order of `members`. `counts` has the number of partitions
-/// of each topic.
+/// Assigns each topic separately to its subscribers, in the order of `members`. The caller has sorted them: static
+/// members first by instance id, then the others by member id. `counts` has the number of partitions of each topic.
+/// Every member has an entry in the result, even if it gets no partition.
 pub(super) fn assign(members: &[&Member], counts: &PartitionCounts) -> Assignments {
     let mut assigned = empty_assignments(members);
     for (topic, &count) in counts {

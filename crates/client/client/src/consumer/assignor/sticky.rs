@@ -36,8 +36,9 @@ struct Balancer<'a> {
 }
 
 impl<'a> Balancer<'a> {
-    /// Step 1: gives each member the partitions for which it has the only valid claim. `claims` has one entry for each
-    /// member.
+    /// Step 1: gives each partition to the only member that claims it from the latest generation. If that member no
+    /// longer subscribes to the topic, or the partition no longer exists, no member keeps it. `claims` has the previous
+    /// partitions and their generation for each of `members`, in the same order.
     fn from_claims(
         members: &[&Member],
         counts: &'a PartitionCounts,

@@ -37,7 +37,7 @@ impl Fetcher {
                 broker.session.end();
                 broker.connection = None;
                 self.cluster.refresh();
-                // Partitions that prefer this replica fall back to their leaders.
+                // The request's partitions forget their preferred read replica, and fall back to their leaders.
                 for partition in in_flight.serials.keys() {
                     if let Some(state) = states.get_mut(partition) {
                         state.preferred = None;
@@ -60,7 +60,8 @@ impl Fetcher {
 
         let first_new_index = self.ready.len();
         let errors = self.handle_topics(&in_flight, response, states);
-        // The new entries share the response's buffer. The tag lets the consumer count its memory only once.
+        // The entries that were just added to `ready` share the response's buffer. The tag lets the consumer count its
+        // memory only once.
         for fetched in self.ready.range_mut(first_new_index..) {
             fetched.response = (tag, response_bytes);
         }
@@ -90,7 +91,8 @@ impl Fetcher {
                 let session = self.brokers.get(&in_flight.node).map(|broker| &broker.session);
                 let requested = session.and_then(|session| session.requested(&partition)).copied();
                 let (Some(state), Some(requested)) = (states.get_mut(&partition), requested) else { continue };
-                // Ignore the data if a seek or a reassignment happened since the request.
+                // Ignore the data if a seek or a new assignment has happened since the request. Either one changes the
+                // partition's serial number.
                 let has_same_serial = in_flight.serials.get(&partition) == Some(&state.serial);
                 if has_same_serial && state.offset() == Some(requested.offset) {
                     let error = self.handle_partition(partition, requested, data, &response.node_endpoints, state);
@@ -101,8 +103,8 @@ impl Fetcher {
         errors
     }
 
-    /// Handles the response for one partition.
-    /// Returns an error only if the application must see it.
+    /// Handles the response for one partition. `requested` is what the fetch requested for it, and `endpoints` has the
+    /// addresses of the new leaders that the response names. Returns an error only if the application must see it.
     pub(super) fn handle_partition(
         &mut self,
         partition: TopicPartition,
@@ -121,25 +123,28 @@ impl Fetcher {
             ErrorCode::None => self.buffer_records(partition, requested, response, state),
             ErrorCode::OffsetOutOfRange => {
                 if state.preferred.take().is_some() {
-                    // The follower may be lagging. Retry at the leader.
+                    // The fetch went to the preferred read replica, a follower that may be lagging. Retry at the
+                    // leader.
                     return None;
                 }
                 // `reset_spec` is the offset that `auto.offset.reset` selects, or `None` for the policy `none`.
                 match reset_spec(self.config.offset_reset) {
                     Some(spec) => {
+                        // The consumer looks that offset up before it fetches the partition again.
                         state.position = Position::ToReset(spec);
                         // The old position is kept to count the offsets that the reset skips.
                         state.reset_from = Some(requested.offset);
                     }
                     None => {
-                        // The position stays, so without a backoff the fetch would fail in a busy loop. The argument 1
-                        // selects the initial backoff.
+                        // The position stays, so the fetch would fail in a busy loop. `not_before` delays the next one,
+                        // and the argument 1 selects the initial backoff.
                         state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
                         return Some(ConsumerError::OffsetOutOfRange { partition, offset: requested.offset });
                     }
                 }
                 None
             }
+            // Fresh metadata cannot resolve these errors, so the application must see them.
             code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::CorruptMessage) => {
                 state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
                 Some(ConsumerError::Partition { partition, code })

@@ -35,8 +35,9 @@ impl Availability {
 }
 
 impl Sender {
-    /// Updates a broker's availability, and returns when to check it again. `is_connected` is false if the lack of a
-    /// connection prevented a request.
+    /// Updates a broker's availability after an attempt to send its batches. `sent` says whether a request was sent,
+    /// and `is_connected` is false if the lack of a connection prevented one. Returns the time at which a blocked
+    /// broker will be avoided, so that the caller checks it again then. `None` if no such timeout is running.
     pub(super) fn update_availability(
         &mut self,
         node: NodeId,
@@ -50,8 +51,11 @@ impl Sender {
         if timeout.is_zero() || !config.adaptive_partitioning {
             return None;
         }
+        // A broker without an entry has no batches and no requests in flight.
         let leader = self.leaders.get_mut(&node)?;
         let is_full = leader.in_flight >= config.max_in_flight;
+        // `active` lists the broker's partitions that have batches to send, as indices into `windows`. A window is a
+        // partition with its batches.
         let has_batches = leader.active.iter().any(|&window_id| self.windows[window_id].queue.has_waiting());
         let was_avoided = leader.availability.is_avoided;
         // Batches that only wait for `linger.ms` are not blocked. The in-flight limit or a missing connection blocks

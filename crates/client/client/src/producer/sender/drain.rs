@@ -1,6 +1,7 @@
 //! Drains the partition queues: takes one batch per partition of a broker, assigns its sequence number and encodes it.
 //!
-//! A partition's window holds its batches that are in flight or await a retry.
+//! A partition's window holds its batches that are in flight or await a retry. A batch's serial number identifies it
+//! among all batches of this producer. Unlike its sequence number, it is never sent and never changes.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ impl Sender {
     /// Returns the window index and the serial number of each batch.
     pub(in crate::producer) fn collect(&mut self, node: NodeId, now: Instant) -> Vec<(usize, u64)> {
         let Some(leader) = self.leaders.get_mut(&node) else { return Vec::new() };
+        // `active` has the windows of this broker's partitions that have batches to send.
         let active = leader.active.clone();
         let begin = leader.drain_start % active.len().max(1);
         let mut collected = Vec::new();
@@ -42,6 +44,7 @@ impl Sender {
     /// Marks a partition's next batch as sent, and returns its serial number and size.
     /// Returns `None` if the partition cannot send now.
     fn take(&mut self, window_id: usize, now: Instant) -> Option<(u64, usize)> {
+        // The identity is the producer id and epoch. Nothing is sent before there is one.
         let identity = self.identity?;
         let max_in_flight = self.shared.config.max_in_flight;
         match self.windows[window_id].next(now, max_in_flight, identity) {
@@ -57,8 +60,9 @@ impl Sender {
                 Some((front.serial, front.bytes.len()))
             }
             Next::New => {
-                // A request is being sent anyway, so include this batch even if its `linger.ms` has not passed.
-                // `permitted` checks that the transaction, if there is one, allows the batch.
+                // A request is being sent anyway, so `true` includes this batch even if its `linger.ms` has not passed.
+                // `permitted` returns `Due::At(now)` if there is no transaction, or if the transaction allows the
+                // batch.
                 if self.windows[window_id].queue.readiness(now, Duration::ZERO, true) != Readiness::Ready
                     || self.permitted(window_id, now) != Due::At(now)
                 {
@@ -75,6 +79,9 @@ impl Sender {
     /// Adds it to the window as sent, and returns its serial number and size. If it cannot be built, fails its records
     /// and returns `None`.
     fn seal(&mut self, window_id: usize, open: OpenBatch, identity: Identity) -> Option<(u64, usize)> {
+        // The permit keeps the batch's bytes reserved in `buffer.memory` for as long as the window has the batch.
+        // `completion` delivers the outcome to the callers of `send`. The accumulator keeps its own reference to it,
+        // under the serial number.
         let OpenBatch { serial, builder, completion: _, permit, created, .. } = open;
         let count = builder.count();
         let uncompressed_size = builder.size();
@@ -91,6 +98,7 @@ impl Sender {
                     // The sequence number was not used, so the next batch gets it.
                     window.next_sequence = base_sequence;
                 }
+                // This fails the batch's records, and its transaction if there is one.
                 self.abandon(window_id, serial, &error.to_string());
                 return None;
             }

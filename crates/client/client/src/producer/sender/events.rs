@@ -16,6 +16,9 @@ use crate::producer::identity::InitProducerIdError;
 use crate::producer::window::BatchState;
 
 impl Sender {
+    /// Applies the result of a spawned task: a connection attempt, InitProducerId or AddPartitionsToTxn. The identity
+    /// that InitProducerId returns is the producer id and epoch. The sender sets an `is_…` flag while such a request is
+    /// in flight, so that it does not start a second one.
     pub(super) fn handle_event(&mut self, event: Event) {
         match event {
             Event::Connected(node, outcome) => {
@@ -25,7 +28,7 @@ impl Sender {
                         tracing::debug!(node, %error, "cannot reach a partition leader");
                         self.record_connect_error(node, &error);
                         self.report("connect to a partition leader", &error);
-                        // The partitions may have moved to another leader.
+                        // The partitions may have moved to another leader, so this requests fresh metadata.
                         self.shared.cluster.refresh();
                         Link::Down
                     }
@@ -38,7 +41,7 @@ impl Sender {
                 self.is_requesting_identity = false;
                 self.identity = Some(identity);
             }
-            // The sender still has no identity, so its next round requests one again.
+            // The sender still has no identity, so its loop requests one again.
             Event::Identity(Err(error)) if error.is_retriable() => {
                 self.is_requesting_identity = false;
                 match &error {
@@ -54,8 +57,9 @@ impl Sender {
                     InitProducerIdError::Rejected(code) => SendError::Refused { partition, code: *code, message: None },
                 });
             }
-            // This is the outcome of AddPartitionsToTxn. A failure fails the transaction, and with it all waiting
-            // batches.
+            // `window_ids` are the partitions that AddPartitionsToTxn was to add, as indices into `windows`. Their
+            // batches may be sent once `in_transaction` is set. A failure fails the transaction, and with it all
+            // waiting batches.
             Event::Added(window_ids, outcome) => {
                 self.is_adding_partitions = false;
                 match outcome {
@@ -82,6 +86,7 @@ impl Sender {
     /// Stores a connection error, so that a batch that times out can report it.
     fn record_connect_error(&mut self, node: NodeId, error: &ConnectError) {
         let Some(leader) = self.leaders.get(&node) else { return };
+        // `active` has the windows with batches to send to this leader.
         for &window_id in &leader.active {
             let window = &mut self.windows[window_id];
             let partition = window.queue.partition.clone();
@@ -93,8 +98,9 @@ impl Sender {
 
     pub(super) fn handle_command(&mut self, command: Command) {
         match command {
-            // The producer sends this after `init_transactions` and after each transaction, so the state of the
-            // previous transaction is discarded.
+            // The producer sends this after `init_transactions` and after each transaction, with the number of the next
+            // one. So the state of the previous transaction is discarded: the partitions that await an epoch bump, and
+            // the marks of those with a failed batch that the broker may have written (`unresolved`).
             Command::Identity(identity, number) => {
                 self.identity = Some(identity);
                 self.transaction = number;
@@ -106,6 +112,8 @@ impl Sender {
                 }
             }
             Command::Abort(done) => {
+                // No batch is retried until the next identity arrives, and the partitions that wait to be added to
+                // the transaction are not added.
                 self.aborting = true;
                 self.pending_adds.clear();
                 // `fail_waiting` visits only windows, so partitions that have just got their first records need one

@@ -34,7 +34,7 @@ impl Sender {
         self.next_expiry = oldest.map(|oldest| oldest + timeout);
     }
 
-    /// Sets the next expiry from the queued batches, which can expire before they are sent.
+    /// Sets the next expiry, if there is none, from the queued batches, which can expire before they are sent.
     fn schedule_expiry(&mut self) {
         if self.next_expiry.is_none() {
             let oldest = self.windows.iter().filter_map(|window| window.queue.oldest()).min();
@@ -45,6 +45,8 @@ impl Sender {
     /// Fails a partition's batches that were created at or before `cutoff`, whether sent or queued.
     fn expire_partition(&mut self, window_id: usize, cutoff: Instant) {
         let timeout = self.shared.config.delivery_timeout;
+        // The identity is the producer id and epoch. It is `None` until the producer has one, and `Identity::NONE` if
+        // the producer is not idempotent.
         let idempotent = self.identity.is_some_and(|identity| identity != Identity::NONE);
         let window = &mut self.windows[window_id];
         let partition = window.queue.partition.clone();
@@ -55,6 +57,8 @@ impl Sender {
             BatchOutcome::Failed(SendError::TimedOut { partition: partition.clone(), after: timeout, last })
         };
 
+        // A batch's serial number identifies it in the window, and in the accumulator, whose `complete` passes the
+        // outcome to those that wait for its records.
         let expired: Vec<u64> =
             window.batches.iter().filter(|batch| batch.created <= cutoff).map(|batch| batch.serial).collect();
         // Fail the transaction before completing the batches, so that a commit that waits for them sees the failure.
@@ -67,7 +71,9 @@ impl Sender {
 
         for serial in expired {
             if let Some(batch) = window.remove(serial) {
-                // The broker may have written the batch. New batches wait until that is resolved.
+                // The broker may not have written the batch, which would leave a gap in the sequence numbers. While the
+                // window is `unresolved`, new batches wait until its other batches have completed and show whether
+                // there is a gap. The sender lists each such window once, for `Sender::resolve`.
                 if idempotent && !std::mem::replace(&mut window.unresolved, true) {
                     self.unresolved.push(window_id);
                 }
@@ -75,6 +81,7 @@ impl Sender {
             }
         }
 
+        // The queued batches were never sent, so they leave no gap.
         for open in window.queue.take_older(cutoff) {
             self.shared.accumulator.complete(open.serial, timed_out(None));
         }
@@ -88,6 +95,7 @@ impl Sender {
             return;
         }
         self.renewed = now;
+        // A leader's `active` list has the windows with batches to send.
         let used: Vec<Arc<str>> = self
             .leaders
             .values()
